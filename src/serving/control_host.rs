@@ -18,7 +18,7 @@ use pangolin_tunnel::{
     streams::prepare_socket,
 };
 use pangolin_web::{
-    accounts::{AccountPages, ReadStates, RecordVisit},
+    accounts::{AccountPages, ReadStates, RecordSignIn},
     gate::NodeGate,
     icons::Icons,
 };
@@ -59,7 +59,7 @@ impl ControlHost {
         shutdown: CancellationToken,
     ) -> Self {
         let ServedFiles { packages, manual } = files;
-        let accounts = Arc::new(AccountPages::new(gate, states_from(api.clone()), visits_in(traffic)));
+        let accounts = Arc::new(AccountPages::new(gate, states_from(api.clone()), sign_ins_in(traffic)));
         let dashboard = Arc::new(Dashboard::new(
             ctx.cluster.clone(),
             ctx.peers.clone(),
@@ -135,8 +135,8 @@ impl ControlHost {
     }
 }
 
-fn visits_in(traffic: Traffic) -> RecordVisit {
-    Box::new(move |resource, email, client| traffic.record_oidc_sign_in(resource, email, client))
+fn sign_ins_in(traffic: Traffic) -> RecordSignIn {
+    Box::new(move |entry| traffic.record_sign_in(entry))
 }
 
 fn states_from(api: Api) -> ReadStates {

@@ -6,7 +6,7 @@ use pangolin_chaos::cluster::Cluster;
 use serde_json::{Value, json};
 
 use super::access::{ask, cookie, status};
-use crate::hosts::{SharedCluster, TIMEOUT, shared};
+use crate::hosts::{SharedCluster, TIMEOUT, shared, wait_for};
 
 /// Runs `pangolinctl`, and returns its output, followed by its messages.
 fn run(cluster: &SharedCluster, line: &str) -> String {
@@ -27,6 +27,14 @@ async fn expect(cluster: &Cluster, host: &str, options: &str, expected: &str) {
             "{expected} for {options}: {output:?}"
         );
     }
+}
+
+/// Waits until the request log has a text.
+async fn expect_in_log(cluster: &SharedCluster, options: &str, expected: &str) {
+    wait_for(expected, || async {
+        run(cluster, &format!("requests {options}")).contains(expected).then_some(())
+    })
+    .await;
 }
 
 fn openssl(dir: &Path, line: &str) {
@@ -75,8 +83,11 @@ async fn an_application_admits_known_devices_until_they_are_revoked() {
     expect(cluster, host, "-H accept:text/html", "Your browser has sent no certificate").await;
     expect(cluster, host, &token, "device_required").await;
     expect(cluster, host, &format!("--tls-max 1.2 {phone}"), "status 200").await;
+    expect_in_log(cluster, &format!("--credential {device}"), "certificate phone of dora@devices.example")
+        .await;
     assert!(run(cluster, &format!("device revoke {device}")).contains("revoked"));
     expect(cluster, host, &phone, "device_required").await;
+    expect_in_log(cluster, &format!("--credential {device} --outcome refused"), device).await;
     assert!(
         run(cluster, "events --object dora@devices.example").contains(&format!("device {device} (phone)"))
     );
@@ -92,6 +103,7 @@ async fn an_application_admits_known_devices_until_they_are_revoked() {
     assert!(run(cluster, &format!("device authority set {at}/ca.pem")).contains("CN=company"));
     let laptop = format!("--cert {at}/laptop.pem --key {at}/laptop.key {token}");
     expect(cluster, host, &laptop, "status 200").await;
+    expect_in_log(cluster, &format!("--resource {host}"), "certificate CN=laptop").await;
     run(cluster, &format!("device revoke --certificate {at}/laptop.pem"));
     expect(cluster, host, &laptop, "device_required").await;
     assert!(run(cluster, "device authority show").contains("CN=laptop"));

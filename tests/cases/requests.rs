@@ -31,6 +31,10 @@ fn request_id(response: &str) -> &str {
     response.lines().find_map(|line| line.strip_prefix("x-request-id: ")).expect("an ID")
 }
 
+fn ids(page: &RequestPage) -> Vec<&String> {
+    page.requests.iter().map(|request| &request.id).collect()
+}
+
 /// Waits for the entry of a response.
 async fn entry(client: &Client, response: &str) -> VisitorRequest {
     let path = format!("/requests?id={}", request_id(response));
@@ -84,7 +88,12 @@ async fn requests_at_all_nodes_are_listed_counted_and_followed() {
     assert!(page.requests == [second.clone()] && page.unavailable.is_empty(), "{page:?}");
     assert_eq!(list(&format!("limit=1&before={}", page.before.expect("more"))).await.requests[0], first);
     let followed = list(&format!("after={start}")).await;
-    assert_eq!(followed.requests, [second.clone(), first.clone()]);
+    assert_eq!(ids(&followed), [&second.id, &first.id]);
+    let position = followed.requests[1].position.as_ref().expect("a position");
+    assert_eq!(ids(&list(&format!("after={position}")).await), [&second.id]);
+    // A follower that has not reached the nodes yet continues at the time of its start.
+    let (start_time, _) = start.split_once(',').expect("several parts");
+    assert_eq!(ids(&list(&format!("after={start_time}")).await), [&second.id, &first.id]);
     let query = format!("after={}&wait=5", followed.after);
     let (waited, third) = tokio::join!(list(&query), send(2, "GET /third", ""));
     assert!(waited.requests.len() == 1 && waited.requests[0].id == request_id(&third), "{waited:?}");
@@ -216,4 +225,87 @@ async fn the_log_names_users_and_rules_but_no_keys() {
         let response = ask(&https, cluster.nodes[0].https(), (&host, &request), "", "").await;
         assert_eq!(entry(&lab.client, &response).await.path, format!("{prefix}…{suffix}"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_name_their_credentials_even_if_they_are_refused() {
+    let cluster = &shared("named").await;
+    let lab = Lab::shared(cluster).await;
+    let id = lab.resource.resource_id;
+    let host = lab.resource.full_domain.to_string();
+    let rules = json!({ "access": { "rules": ["10 deny path /admin/*"] } });
+    let _: Value = lab.client.post(&format!("/resource/{id}/settings"), &rules).await.expect("a rule");
+    let https = cluster.https_client().await.expect("the authority");
+    let send = async |path: &str, fields: &str| {
+        let response =
+            ask(&https, cluster.nodes[1].https(), (&host, &format!("GET {path}")), fields, "").await;
+        entry(&lab.client, &response).await
+    };
+    let shown =
+        |request: &VisitorRequest| request.credentials.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let create = async |path: &str, body: Value, field: &str| {
+        let created: Value = lab.client.put(path, &body).await.expect("created");
+        created[field].as_str().expect("its text").to_owned()
+    };
+    let keys = format!("/resource/{id}/access-key");
+    let token = create(&keys, json!({ "kind": "token", "name": "ci" }), "key").await;
+    let personal =
+        create(&format!("/user/{}/token", lab.user.user_id), json!({ "name": "git" }), "token").await;
+    for (text, name) in [(&token, "access token ci"), (&personal, "personal token git")] {
+        let (public, secret) = text.split_once('.').expect("two parts");
+        let field = format!("authorization: Bearer {text}\r\n");
+        let answered = send("/salaries", &field).await;
+        let refused = send("/admin/x", &field).await;
+        let forged = send("/salaries", &format!("authorization: Bearer {text}x\r\n")).await;
+        assert_eq!((answered.status, refused.status), (Some(200), Some(403)));
+        assert_eq!(shown(&answered), [format!("{name} ({public})")]);
+        assert_eq!(refused.credentials, answered.credentials);
+        assert!(forged.credentials.is_empty(), "{forged:?}");
+        let found: RequestPage =
+            lab.client.get(&format!("/requests?credential={public}")).await.expect("requests");
+        assert_eq!(ids(&found), [&refused.id, &answered.id]);
+        let table = ctl(cluster, &format!("requests --credential {text}"));
+        assert!(table.contains(&format!("{name} ({public})")) && !table.contains(secret), "{table}");
+    }
+
+    let link = create(&keys, json!({ "kind": "link", "name": "auditor" }), "key").await;
+    let (public, _) = link.split_once('.').expect("two parts");
+    let opened = send(&format!("/.pangolin/link/{link}"), "").await;
+    assert_eq!(shown(&opened), [format!("share link auditor ({public})")]);
+    lab.client.delete(&format!("/access-key/{public}")).await.expect("deleted");
+    let why = ctl(cluster, &format!("why {}", opened.id));
+    assert!(why.contains("share link auditor"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_at_the_sign_in_is_logged_for_its_application() {
+    let cluster = &shared("unwelcome").await;
+    let mut lab = Lab::shared(cluster).await;
+    lab.set_password("correct-horse").await;
+    let id = lab.resource.resource_id;
+    let role: Value = lab.client.put("/org/unwelcome/role", &json!({ "name": "hr" })).await.expect("a role");
+    let access = json!({ "signIn": { "roleIds": [role["roleId"]] } });
+    let _: Value = lab.client.post(&format!("/resource/{id}/access"), &access).await.expect("access for hr");
+    let address = format!("{}/chosen-by-anyone", lab.service);
+    let client = lab.client.clone();
+    let refusals = async |count: usize| {
+        let query = format!("/requests?orgId=unwelcome&resourceId={id}&status=403");
+        wait_for("the refusal is logged", || async {
+            Some(client.get::<RequestPage>(&query).await.expect("requests").requests)
+                .filter(|all| all.len() == count)
+        })
+        .await
+    };
+
+    assert_eq!(lab.browser.open(&address).await.status, 403);
+    let refused = refusals(1).await.remove(0);
+    assert_eq!((refused.user.as_deref(), &*refused.outcome), (Some("unwelcome@example.com"), "refused"));
+    assert!(refused.path.is_empty() && !refused.can_cause_ban, "{refused:?}");
+    let shown = ctl(cluster, "requests --user unwelcome@example.com");
+    assert!(shown.contains(&refused.id) && shown.contains("has no access"), "{shown}");
+
+    // The organisation does not learn the addresses of other people.
+    client.delete(&format!("/org/unwelcome/user/{}", lab.user.user_id)).await.expect("no member");
+    assert_eq!(lab.browser.open(&address).await.status, 403);
+    assert_eq!(refusals(2).await[0].user, None);
 }

@@ -1,7 +1,9 @@
 //! Requests and usage in Postgres, also during an outage and after a restart.
 
-use pangolin_wire::{RequestPage, Usage};
-use serde_json::json;
+use std::{fs, process::Stdio};
+
+use pangolin_wire::{CreatedAccessKey, RequestPage, ResourceList, Usage};
+use serde_json::{Value, json};
 
 use super::{
     durable::{apply, connect, ctl, start_postgres, wait_for_tables},
@@ -117,4 +119,121 @@ async fn requests_reach_postgres_once_and_outlast_a_restart() {
     let page = list(&format!("since={}", list("").await.nodes[0].complete_since)).await;
     let paths: Vec<&str> = page.requests.iter().map(|request| &*request.path).collect();
     assert_eq!(paths, ["/removed", "/restarted", "/last", "/o'during", "/before"], "{page:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_of_0_7_gains_the_credentials() {
+    let Some(postgres) = start_postgres() else { return };
+    let (mut cluster, _) = start_first_node(1).await;
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let at = cluster.nodes[0].https();
+    let resource =
+        json!({ "host": HOST, "access": "public", "redirects": [{ "to": "https://example.org/" }] });
+    apply(&client, "acme", json!({ "old": resource })).await;
+    let resources: ResourceList = client.get("/org/acme/resources").await.expect("resources");
+    let path = format!("/resource/{}", resources.resources[0].resource_id);
+    let _: Value = client.post(&format!("{path}/access"), &json!({ "pin": "483920" })).await.expect("a PIN");
+    let token = json!({ "kind": "token", "name": "ci" });
+    let token: CreatedAccessKey = client.put(&format!("{path}/access-key"), &token).await.expect("a token");
+    let id = token.access_key.access_key_id;
+    connect(&cluster, &postgres, "");
+    wait_for_tables(&client, &postgres).await;
+    let list =
+        async |query: &str| -> RequestPage { client.get(&format!("/requests?{query}")).await.expect(query) };
+    // This is the statement of 0.7, whose rows lack the new columns.
+    let add_as_0_7 = |digit: char| {
+        let row = json!({ "id": digit.to_string().repeat(32), "node_id": 999 });
+        postgres.query(&format!(
+            "INSERT INTO pangolin.request SELECT * FROM jsonb_populate_record(NULL::pangolin.request, \
+             '{row}'::jsonb || jsonb_build_object('at', now() - interval '1 hour'))"
+        ));
+    };
+
+    for kind in ["share_link", "access_token", "personal_token", "certificate", "vpn_profile"] {
+        postgres.query(&format!("ALTER TABLE pangolin.request DROP {kind}_id, DROP {kind}_name"));
+    }
+    add_as_0_7('a');
+    let page = list("").await;
+    assert!(page.history.postgres_error.is_none() && page.requests.len() == 1, "{page:?}");
+
+    assert!(cluster.nodes[0].terminate(TIMEOUT).expect("it stops").success());
+    cluster.nodes[0].start_ready().await.expect("the node starts");
+    let column = "SELECT 1 FROM information_schema.columns WHERE table_name = 'request' AND column_name = 'access_token_id'";
+    wait_for("the table is migrated", || postgres.query(column) == ["1"]).await;
+    add_as_0_7('b');
+    let https = cluster.https_client().await.expect("the authority");
+    hosts::wait_for("a certificate", || async { https.connect(at, HOST).await.ok() }).await;
+    let field = format!("authorization: Bearer {}\r\n", token.key.expect("its secret"));
+    ask(&https, at, (HOST, "GET /salaries"), &field, "").await;
+    let stored =
+        "SELECT access_token_id || ' ' || access_token_name FROM pangolin.request WHERE path = '/salaries'";
+    wait_for("the token is stored", || postgres.query(stored) == [format!("{id} ci")]).await;
+
+    // Only Postgres has the requests of a removed node.
+    postgres
+        .query("UPDATE pangolin.request SET id = repeat('c', 32), node_id = 999 WHERE path = '/salaries'");
+    let found = list(&format!("credential={id}")).await.requests;
+    assert!(found.len() == 2 && found[0].credentials == found[1].credentials, "{found:?}");
+    assert_eq!(list("").await.requests.len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_gets_each_request_once_across_restarts() {
+    let (mut cluster, _) = start_first_node(1).await;
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let at = cluster.nodes[0].https();
+    let resource =
+        json!({ "host": HOST, "access": "public", "redirects": [{ "to": "https://example.org/" }] });
+    apply(&client, "acme", json!({ "old": resource })).await;
+    let https = cluster.https_client().await.expect("the authority");
+    let send = async |path: &str| {
+        hosts::wait_for("a certificate", || async { https.connect(at, HOST).await.ok() }).await;
+        assert_eq!(status(&ask(&https, at, (HOST, &format!("GET {path}")), "", "").await), "302");
+    };
+    let parse = |text: &str| -> Vec<Value> {
+        text.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
+    };
+    let paths =
+        |lines: &[Value]| lines.iter().map(|line| line["path"].as_str().expect("a path")).collect::<String>();
+    let file = cluster.dir().join("position");
+    let resume = format!("requests -o json --position-file {}", file.display());
+    assert_eq!(ctl(&cluster, &resume), "");
+
+    // Nothing follows during these runs, so only the disk has their requests.
+    for run in [["/1", "/2"], ["/3", "/4"]] {
+        for path in run {
+            send(path).await;
+        }
+        assert!(cluster.nodes[0].terminate(TIMEOUT).expect("it stops").success());
+        cluster.nodes[0].start_ready().await.expect("the node starts");
+    }
+    let lines = parse(&ctl(&cluster, &resume));
+    assert_eq!(paths(&lines), "/1/2/3/4");
+    assert_eq!(ctl(&cluster, &resume), "");
+    let after_first =
+        format!("requests -o json --after {}", lines[0]["position"].as_str().expect("a position"));
+    assert_eq!(paths(&parse(&ctl(&cluster, &after_first))), "/2/3/4");
+
+    // A running follower also gets the last request before a restart.
+    let output = cluster.dir().join("followed");
+    let mut command = tokio::process::Command::from(cluster.pangolinctl(0));
+    command.args(resume.split(' ')).arg("--follow").kill_on_drop(true).stderr(Stdio::null());
+    let follower = command.stdout(fs::File::create(&output).expect("a file")).spawn().expect("it runs");
+    let read = || fs::read_to_string(&output).expect("its output");
+    let ends_with = |text: String, path: &str| text.contains(path) && text.ends_with('\n');
+    send("/5").await;
+    wait_for("it follows", || ends_with(read(), "/5")).await;
+    send("/6").await;
+    assert!(cluster.nodes[0].terminate(TIMEOUT).expect("it stops").success());
+    cluster.nodes[0].start_ready().await.expect("the node starts");
+    send("/7").await;
+    wait_for("it has reconnected", || ends_with(read(), "/7")).await;
+    assert_eq!(paths(&parse(&read())), "/5/6/7");
+    drop(follower);
+
+    ctl(&cluster, "settings cluster --requests-on-disk false");
+    let stored = cluster.nodes[0].state_dir().join("history/requests");
+    wait_for("the files are deleted", || stored.read_dir().expect("a directory").next().is_none()).await;
+    let shown = ctl(&cluster, &after_first);
+    assert!(shown.contains("About 5 requests") && shown.contains("/7"), "{shown}");
 }

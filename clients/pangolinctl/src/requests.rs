@@ -1,6 +1,8 @@
 //! `pangolinctl requests`.
 
-use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+mod position;
+
+use std::{collections::BTreeSet, net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use pangolin_core::{
@@ -18,6 +20,7 @@ use pangolin_wire::{
     local_clock::start_time,
     micros_text,
 };
+use position::PositionFile;
 
 use crate::{
     args::duration,
@@ -38,6 +41,7 @@ const LIMIT_MAX: u64 = 100_000;
 const DELETED_WITHIN: u64 = 30 * 86_400;
 /// Most deleted resources whose host is compared. Each one needs a request to the API.
 const DELETED_MAX: usize = 20;
+const NOT_KEPT: &str = "the position is older than what a node keeps, or a node has crashed or was removed";
 const HEADINGS: [&str; 9] = ["TIME", "ID", "NODE", "CLIENT", "USER", "STATUS", "DURATION", "SENT", "REQUEST"];
 
 #[derive(Debug, Args)]
@@ -47,6 +51,7 @@ const HEADINGS: [&str; 9] = ["TIME", "ID", "NODE", "CLIENT", "USER", "STATUS", "
   pangolinctl requests                             the newest requests
   pangolinctl requests --resource wiki --follow    those of one application, as they happen
   pangolinctl requests --status 5xx --since 1h     the errors of the last hour
+  pangolinctl requests -f --position-file FILE     continue where the last run has ended
 
 A request appears when it has ended. `pangolinctl why ID` explains one. With -o json, each line is one request.\n\n\
                   Older requests are read from the disks of the nodes, and from Postgres."
@@ -60,6 +65,9 @@ pub(crate) struct Requests {
     /// Show only requests of the user with this email address
     #[arg(long, value_name = "MAIL")]
     user: Option<String>,
+    /// Show only requests with the share link, token, device or VPN profile that has this public ID
+    #[arg(long, value_name = "ID", value_parser = public_id)]
+    credential: Option<String>,
     /// Show only requests from this address
     #[arg(long, value_name = "ADDRESS")]
     client: Option<IpAddr>,
@@ -81,9 +89,15 @@ pub(crate) struct Requests {
     /// Show this number of the newest requests [default: 50, or 1000 with --since]
     #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u64).range(1..=LIMIT_MAX))]
     limit: Option<u64>,
-    /// Continue to print new requests until you press Ctrl-C
+    /// Continue to print new requests until you press Ctrl-C; reconnects after an interruption without missing any
     #[arg(long, short)]
     follow: bool,
+    /// Show all requests after this position, which is the field `position` of a line in JSON
+    #[arg(long, value_name = "POSITION", value_parser = position::parse, conflicts_with_all = ["since", "until", "limit"])]
+    after: Option<String>,
+    /// Continue after the position in this file, if it exists, and store the new position there
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["after", "until"])]
+    position_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -109,6 +123,11 @@ impl Selection for Retention {
 
 fn status(text: &str) -> Result<String, &'static str> {
     text.parse::<StatusRange>().map(|_| text.to_owned())
+}
+
+/// Removes the secret if the text is a whole token, so that it does not end up in an address.
+fn public_id(text: &str) -> Result<String, std::convert::Infallible> {
+    Ok(text.split_once('.').map_or(text, |(id, _)| id).to_owned())
 }
 
 /// Returns the ID of a resource, which can be a deleted one.
@@ -149,8 +168,22 @@ pub(crate) fn since(text: &str) -> Result<String, String> {
 }
 
 pub(crate) async fn run(session: &Session, args: Requests) -> Result<(), Failure> {
-    let Requests { verb, resource, user, client, status, outcome, slower_than, since, until, limit, follow } =
-        args;
+    let Requests {
+        verb,
+        resource,
+        user,
+        credential,
+        client,
+        status,
+        outcome,
+        slower_than,
+        since,
+        until,
+        limit,
+        follow,
+        after,
+        position_file,
+    } = args;
     if let Some(Verb::Retention(options)) = verb {
         return retention(session, Update::from_patch(options.patch(session).await?)).await;
     }
@@ -164,6 +197,7 @@ pub(crate) async fn run(session: &Session, args: Requests) -> Result<(), Failure
         resource,
         org,
         user,
+        credential,
         client,
         status,
         outcome,
@@ -171,11 +205,59 @@ pub(crate) async fn run(session: &Session, args: Requests) -> Result<(), Failure
         until,
         ..RequestsQuery::default()
     };
-    let page = newest(session, RequestsQuery { since: since.clone(), ..filter.clone() }, limit).await?;
     let mut printer = Printer { is_json: session.is_json(), widths: None, remarks: BTreeSet::new() };
+    let mut file = position_file.map(PositionFile::open).transpose()?;
+    let after = match after.or_else(|| file.as_ref()?.position()) {
+        Some(after) => after,
+        None => {
+            let query = RequestsQuery { since, ..filter.clone() };
+            let after = print_newest(session, &mut printer, query, limit).await?;
+            if let Some(file) = &mut file {
+                file.store(&after)?;
+            }
+            if !follow {
+                return Ok(());
+            }
+            after
+        }
+    };
+    let wait = follow.then_some(WAIT);
+    let mut query = RequestsQuery { limit: Some(PAGE_MAX as u64), after: Some(after), wait, ..filter };
+    let mut is_reported = false;
+    loop {
+        match fetch(session, &query).await {
+            Ok(page) => {
+                printer.print(&page)?;
+                if let Some(file) = &mut file {
+                    file.store(&page.after)?;
+                }
+                if !follow && !page.more {
+                    return Ok(());
+                }
+                (query.after, is_reported) = (Some(page.after), false);
+            }
+            Err(failure) if follow && failure.is_temporary() => pause(&failure, &mut is_reported).await,
+            Err(failure) => return Err(failure),
+        }
+    }
+}
+
+/// Prints the newest `limit` requests, and returns the position after them.
+async fn print_newest(
+    session: &Session,
+    printer: &mut Printer,
+    query: RequestsQuery,
+    limit: u64,
+) -> Result<String, Failure> {
+    let has_start = query.since.is_some();
+    let has_end = query.until.is_some();
+    let mut page = newest(session, query, limit).await?;
+    if let Some(last) = page.requests.first_mut().filter(|_| !has_end) {
+        last.position = Some(page.after.clone());
+    }
     printer.print(&page)?;
     match (&page.before, page.history.complete_since) {
-        (Some(_), _) if since.is_some() => {
+        (Some(_), _) if has_start => {
             print::remark("There are older requests in this time. To see more, use --limit.")
         }
         (None, Some(at)) if !printer.is_json => {
@@ -184,22 +266,7 @@ pub(crate) async fn run(session: &Session, args: Requests) -> Result<(), Failure
         }
         _ => {}
     }
-    if !follow {
-        return Ok(());
-    }
-    let mut query =
-        RequestsQuery { limit: Some(PAGE_MAX as u64), after: Some(page.after), wait: Some(WAIT), ..filter };
-    let mut is_reported = false;
-    loop {
-        match fetch(session, &query).await {
-            Ok(page) => {
-                printer.print(&page)?;
-                (query.after, is_reported) = (Some(page.after), false);
-            }
-            Err(failure) if failure.is_temporary() => pause(&failure, &mut is_reported).await,
-            Err(failure) => return Err(failure),
-        }
-    }
+    Ok(page.after)
 }
 
 async fn fetch(session: &Session, query: &RequestsQuery) -> Result<RequestPage, Failure> {
@@ -276,9 +343,9 @@ fn remarks(page: &RequestPage) -> BTreeSet<String> {
         .extend(page.history.postgres_error.iter().map(|error| format!("Postgres can't be read: {error}")));
     remarks.extend(match page.missed {
         0 => None,
-        // Organisations get no number.
-        1 => Some("Requests might have been skipped: they arrive too fast.".to_owned()),
-        missed => Some(format!("Up to {missed} requests were skipped: they arrive too fast.")),
+        // Organisations get no number, and after a crash there is none.
+        1 => Some(format!("Requests might be missing here: {NOT_KEPT}.")),
+        missed => Some(format!("About {missed} requests of the cluster are missing here: {NOT_KEPT}.")),
     });
     for log in &page.nodes {
         let node = &log.node;
@@ -298,6 +365,13 @@ fn remarks(page: &RequestPage) -> BTreeSet<String> {
     remarks
 }
 
+/// Returns the user and the credentials of a request.
+fn visitor(request: &VisitorRequest) -> Option<String> {
+    let credentials = request.credentials.iter().map(ToString::to_string);
+    let names: Vec<String> = request.user.iter().cloned().chain(credentials).collect();
+    (!names.is_empty()).then(|| escape::line(&names.join(", ")))
+}
+
 fn row(request: &VisitorRequest) -> [String; HEADINGS.len()] {
     let VisitorRequest { protocol, method, host, path, outcome, .. } = request;
     let what = if method.is_empty() { &protocol.to_uppercase() } else { method };
@@ -308,7 +382,7 @@ fn row(request: &VisitorRequest) -> [String; HEADINGS.len()] {
         request.id.clone(),
         request.node.clone(),
         request.client.to_string(),
-        or_dash(request.user.as_ref()),
+        or_dash(visitor(request)),
         request.status.map_or_else(|| outcome.clone(), |status| status.to_string()),
         micros_text(request.duration_us),
         bytes_text(request.bytes_out),

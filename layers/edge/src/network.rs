@@ -181,9 +181,7 @@ impl NetworkFlow {
         let snapshot = context.snapshot.load();
         let Some(network) = snapshot.networks.get(&resource) else {
             let trace = Trace::of_port(context, resource, &name_of(host, *to.ip()), kind, device.peer.ip());
-            if let Some(user) = context.gate.profile(resource, &device.profile).user() {
-                trace.set_user(&user.email);
-            }
+            trace.set_profile(&device.profile, &context.gate.profile(resource, &device.profile));
             trace.refused("the network or its site is disabled", None);
             return Err(FlowFailure::Refused);
         };

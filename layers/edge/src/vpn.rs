@@ -86,12 +86,7 @@ impl Edge {
             (None, _) => {
                 let trace =
                     Trace::of_port(&context, resource.id, resource.host.as_str(), kind, client.peer.ip());
-                context
-                    .gate
-                    .profile(resource.id, &client.profile)
-                    .user()
-                    .into_iter()
-                    .for_each(|user| trace.set_user(&user.email));
+                trace.set_profile(&client.profile, &context.gate.profile(resource.id, &client.profile));
                 trace.refused("the port is not published", None);
                 None
             }

@@ -1,8 +1,8 @@
 //! The request log.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, fmt, net::IpAddr};
 
-use pangolin_core::{NodeId, ResourceId, SiteId, TargetId};
+use pangolin_core::{NodeId, ResourceId, SiteId, TargetId, model::request_log::CredentialKind};
 use serde::{Deserialize, Serialize};
 
 use crate::{HistoryRange, Moment, shape::response};
@@ -29,6 +29,9 @@ response! {
         country: Option<String>,
         /// Email address of the user or guest, or the name in Basic credentials.
         user: Option<String>,
+        /// Its share link, tokens, client certificate and VPN profile, also if they gave no access.
+        #[serde(default)]
+        credentials: Vec<RequestCredential>,
         /// The HTTP method. Empty for other protocols.
         method: String,
         /// Host name, with the port for TCP and UDP.
@@ -65,6 +68,19 @@ response! {
         /// the VPN or is already banned, if a page of another origin has sent it, and if any of this is unknown.
         #[serde(default)]
         can_cause_ban: bool,
+        /// To continue after this request, send this as `after`. Null unless the query had `after`.
+        #[serde(default)]
+        position: Option<String>,
+    }
+
+    /// A credential of a request. It contains no secret.
+    RequestCredential {
+        /// `share_link`, `access_token`, `personal_token`, `certificate` or `vpn_profile`.
+        kind: String,
+        /// Its public ID. For a certificate, this is the ID of the device.
+        id: String,
+        /// Its name at the time of the request. For a certificate from the authority of an organisation, this is the subject.
+        name: Option<String>,
     }
 
     /// Response to `GET /requests`.
@@ -73,12 +89,12 @@ response! {
         requests: Vec<VisitorRequest>,
         /// To get older requests, send this as `before`. Null: there are none. A long search can return an empty page with it.
         before: Option<String>,
-        /// To get newer requests, send this as `after`. It is valid on every node.
+        /// To get newer requests, send this as `after`. It is valid on every node, also after restarts.
         after: String,
         /// With `after`: whether more requests are already available.
         more: bool,
-        /// With `after`: the number of requests of any resource that nodes had already replaced by newer ones.
-        /// Without rights for the cluster, it is 1 if there are any.
+        /// With `after`: the number of requests of any resource that the nodes no longer have. An unknown number,
+        /// as after a crash, counts as 1. Without rights for the cluster, it is 1 if there are any.
         missed: u64,
         /// How far back the log reaches.
         history: HistoryRange,
@@ -111,6 +127,19 @@ response! {
         days: u32,
         /// Number of requests above which the oldest ones are deleted earlier.
         rows: u32,
+    }
+}
+
+impl fmt::Display for RequestCredential {
+    /// Writes it for people, such as `access token ci (k3j9x0q2m1b7c4d)`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, id, name } = self;
+        let known = CredentialKind::ALL.into_iter().find(|known| known.name() == kind);
+        let label = known.map_or(kind.as_str(), |known| known.label());
+        match name.as_deref().filter(|name| *name != label) {
+            Some(name) => write!(f, "{label} {name} ({id})"),
+            None => write!(f, "{label} {id}"),
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use pangolin_core::{
 use pangolin_host::task;
 use pangolin_storage::{
     StorageError,
-    history::{HourFiles, Periods, RetentionClock, Table, kept_from},
+    history::{HourFiles, Periods, RetentionClock, Runs, Table, kept_from},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -35,6 +35,7 @@ pub(super) struct Disk {
     dir: PathBuf,
     pub(super) clock: RetentionClock,
     pub(super) requests: HourFiles<LoggedRequest>,
+    pub(super) runs: Runs,
     pub(super) visits: HourFiles<Visit>,
     /// Empty until it could be opened.
     pub(super) periods: OnceLock<Periods>,
@@ -50,11 +51,12 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub(super) fn new(dir: PathBuf) -> Self {
+    pub(super) fn new(dir: PathBuf, started: Timestamp) -> Self {
         let requests = HourFiles::open(dir.join("requests"));
         let visits = HourFiles::open(dir.join("visits"));
         Self {
             clock: RetentionClock::open(dir.join("time.json")),
+            runs: Runs::open(dir.clone(), started),
             dir,
             requests,
             visits,
@@ -98,6 +100,16 @@ impl Traffic {
         }
     }
 
+    /// Writes everything because the node stops, and then records that no request follows in this run.
+    pub(super) async fn save_at_end(&self) {
+        self.save(true).await;
+        let end = self.0.log.lock().await.end();
+        let this = self.0.clone();
+        if let Ok(Err(error)) = task::spawn_blocking(move || this.disk.runs.save(Some(end))).await {
+            warn!(%error, "can't store the end of the request log; followers will report that requests might be missing");
+        }
+    }
+
     /// Writes the new requests and visits, and with `is_complete` also usage and outages.
     pub(super) async fn save(&self, is_complete: bool) {
         let this = self.0.clone();
@@ -133,6 +145,7 @@ impl Shared {
         }
         requests.prune(now, for_requests)?;
         visits.prune(now, for_visits)?;
+        self.disk.runs.save(None)?;
         let mut written = written.lock();
         let end = self.log.blocking_lock().end();
         if requests.oldest().or(visits.oldest()).is_none() {

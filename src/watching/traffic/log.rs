@@ -9,7 +9,7 @@ use pangolin_core::{
 };
 use pangolin_storage::history::TimeSpan;
 
-/// Most entries. They need 17 MiB without their texts.
+/// Most entries. They need 18 MiB without their texts.
 const ENTRIES_MAX: usize = 65_536;
 /// Most bytes in the texts of all entries. Usual entries have less than 100, and the longest 1,100.
 const TEXT_MAX: usize = 15 << 20;
@@ -35,9 +35,8 @@ pub(super) struct RequestLog {
 }
 
 impl RequestLog {
-    pub(super) fn new(started: Timestamp) -> Self {
-        // A node logs less than one request each microsecond, so an earlier run has not reached this position.
-        let start = started.0.saturating_mul(1000);
+    /// Creates the log of a run that begins at this time and position.
+    pub(super) fn new(started: Timestamp, start: u64) -> Self {
         let entries = VecDeque::new();
         Self {
             entries,
@@ -56,6 +55,11 @@ impl RequestLog {
         self.complete_since
     }
 
+    /// Returns the position of the oldest entry.
+    pub(super) fn first(&self) -> u64 {
+        self.first
+    }
+
     /// Returns the position of the next entry.
     pub(super) fn end(&self) -> u64 {
         self.first + self.entries.len() as u64
@@ -68,7 +72,8 @@ impl RequestLog {
     }
 
     /// Adds an entry, and replaces the oldest ones if necessary.
-    pub(super) fn add(&mut self, entry: LoggedRequest) {
+    pub(super) fn add(&mut self, mut entry: LoggedRequest) {
+        entry.position = self.end();
         self.text_len += entry.text_len();
         self.remove_while(|log, _| log.entries.len() >= ENTRIES_MAX || log.text_len > TEXT_MAX);
         if self.entries.is_empty() || self.end().is_multiple_of(CHUNK) {
@@ -129,12 +134,16 @@ impl RequestLog {
         found
     }
 
-    /// Returns at most `limit` entries: the oldest from a position on, or the newest.
-    pub(super) fn search(&self, filter: &RequestFilter, from: Option<u64>, limit: usize) -> FoundRequests {
+    /// Returns a reply without entries, from which a follower continues with the next entry.
+    pub(super) fn empty_reply(&self) -> FoundRequests {
         let complete_since = self.complete_since;
         let not_stored = self.not_stored;
-        let mut found =
-            FoundRequests { next: self.end(), complete_since, not_stored, ..FoundRequests::default() };
+        FoundRequests { next: self.end(), complete_since, not_stored, ..FoundRequests::default() }
+    }
+
+    /// Returns at most `limit` entries: the oldest from a position on, or the newest.
+    pub(super) fn search(&self, filter: &RequestFilter, from: Option<u64>, limit: usize) -> FoundRequests {
+        let mut found = self.empty_reply();
         let Some(from) = from else {
             let newest = self.newest(filter, limit, |entry| filter.matches(entry));
             found.entries = newest.into_iter().cloned().collect();
@@ -210,7 +219,7 @@ mod tests {
     fn memory_is_bounded_at_20000_requests_a_second_while_postgres_is_away() {
         const COUNT: u64 = 10 * 20_000;
         for path_len in [20, 1100] {
-            let mut log = RequestLog::new(STARTED);
+            let mut log = RequestLog::new(STARTED, 1_000_000);
             log.set_connected(true);
             (0..COUNT).for_each(|number| log.add(entry(number, path_len)));
             let texts: usize = log.entries.iter().map(LoggedRequest::text_len).sum();
@@ -233,7 +242,7 @@ mod tests {
 
     #[test]
     fn pages_and_followers_get_each_entry_once() {
-        let mut log = RequestLog::new(STARTED);
+        let mut log = RequestLog::new(STARTED, 1_000_000);
         [0, 1, 3, 2, 5, 4, 7].into_iter().for_each(|number| log.add(entry(number, 1)));
         let odd = RequestFilter { resources: Some([ResourceId(1)].into()), ..RequestFilter::default() };
         let newest = log.search(&odd, None, 2);
@@ -251,7 +260,7 @@ mod tests {
 
     #[test]
     fn all_pages_together_read_each_entry_a_few_times() {
-        let mut log = RequestLog::new(STARTED);
+        let mut log = RequestLog::new(STARTED, 1_000_000);
         // Some entries are replaced, and the clock is set back once.
         (0..60_000).chain(30_000..40_000).zip(0..).for_each(|(number, id)| {
             log.add(LoggedRequest { id: entry(id, 1).id, ..entry(number, 1) });
@@ -275,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_log_that_was_empty_finds_its_new_entries() {
-        let mut log = RequestLog::new(STARTED);
+        let mut log = RequestLog::new(STARTED, 1_000_000);
         (0..700).for_each(|number| log.add(entry(number, 1)));
         log.remove_before(Timestamp(u64::MAX));
         assert!(log.spans.is_empty());

@@ -4,9 +4,11 @@
 mod bans;
 mod cleanup;
 mod disk;
+mod follow;
 mod latencies;
 mod load;
 mod log;
+mod names;
 mod search;
 mod usage;
 mod writer;
@@ -14,7 +16,6 @@ mod writer;
 use std::{
     collections::BTreeMap,
     convert::Infallible,
-    net::IpAddr,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -32,7 +33,6 @@ use pangolin_api::{FoundRequests, FoundTunnel, TrafficError, TrafficQuery, Traff
 use pangolin_core::{
     ClusterState, NodeId, ResourceId, SiteId, Timestamp,
     model::request_log::{Counts, LoggedRequest, Step},
-    values::EdgeRequestId,
 };
 use pangolin_edge::{Edge, FinishedRequest, RequestQueue};
 use pangolin_host::task;
@@ -115,16 +115,18 @@ impl Traffic {
     #[must_use]
     pub fn new(ctx: NodeContext, backups: Backups, zones: Zones, config: &Config) -> Self {
         let started = clock::now();
+        let disk = Disk::new(config.state_dir.join("history"), started);
+        let log = RequestLog::new(started, disk.runs.start());
         Self(Arc::new(Shared {
             ctx,
             backups,
             zones,
-            disk: Disk::new(config.state_dir.join("history")),
+            disk,
             load: Mutex::new(LoadSamples::start()),
             started,
             layers: OnceLock::new(),
             edge: OnceLock::new(),
-            log: RequestLog::new(started).into(),
+            log: log.into(),
             not_stored: AtomicU64::new(0),
             minutes: Mutex::new(UsageTable::new(Step::Minute, 60)),
             hours: Mutex::new(UsageTable::new(Step::Hour, 24)),
@@ -188,7 +190,7 @@ impl Traffic {
             () = self.keep_saving() => {}
         }
         self.add(timeout(Duration::ZERO, queue.receive()).await.unwrap_or_default()).await;
-        if timeout(QUERY_TIMEOUT, self.save(true)).await.is_err() {
+        if timeout(QUERY_TIMEOUT, self.save_at_end()).await.is_err() {
             warn!("the disk is too slow to store the last requests");
         }
         if let Some(mut writer) = writer
@@ -210,17 +212,13 @@ impl Traffic {
         Ok(())
     }
 
-    /// Logs that a user has signed in to an application with OpenID Connect, unless its log is off. Never waits.
-    pub fn record_oidc_sign_in(&self, resource: ResourceId, email: &str, client: IpAddr) {
+    /// Logs the result of a sign-in to an application, unless its log is off. Never waits.
+    pub fn record_sign_in(&self, entry: LoggedRequest) {
         let state = self.0.ctx.cluster.state();
-        let Some(spec) = state.resource_spec(resource).filter(|spec| spec.request_log) else { return };
+        let spec = entry.resource.and_then(|resource| state.resource_spec(resource));
+        let Some(spec) = spec.filter(|spec| spec.request_log) else { return };
         let Some((queue, _)) = self.0.layers.get() else { return };
-        let id = EdgeRequestId(uuid::Uuid::new_v4().into_bytes());
-        let entry = LoggedRequest {
-            at: clock::now(),
-            host: spec.full_domain.as_str().into(),
-            ..LoggedRequest::oidc_sign_in(id, resource, email, client)
-        };
+        let entry = LoggedRequest { at: clock::now(), host: spec.full_domain.as_str().into(), ..entry };
         queue.add(FinishedRequest { entry, is_logged: true, is_open: false, new_bytes: (0, 0) });
     }
 
@@ -233,7 +231,7 @@ impl Traffic {
 
     fn add_blocking(&self, requests: Vec<FinishedRequest>) {
         let state = self.0.ctx.cluster.state();
-        let counted = || requests.iter().filter(|request| !request.entry.is_oidc_sign_in());
+        let counted = || requests.iter().filter(|request| !request.entry.is_sign_in());
         for table in [&self.0.minutes, &self.0.hours] {
             let mut table = table.lock();
             counted().for_each(|request| table.count(request));
@@ -257,6 +255,7 @@ impl Traffic {
         for FinishedRequest { mut entry, is_logged, is_open, .. } in requests {
             if is_logged && !is_open && !has_unlogged_name(&state, &entry) {
                 entry.node = self.0.ctx.node;
+                names::add(&state, &mut entry);
                 log.add(entry);
                 if log.end().is_multiple_of(disk::BATCH as u64) {
                     self.0.disk.batch_is_ready.notify_one();
@@ -405,7 +404,7 @@ impl Handler for Traffic {
 pub(crate) fn fuzz(bytes: &[u8]) {
     super::uptime::fuzz(bytes);
     if let Ok(TrafficQuery::Requests { filter, from, limit }) = serde_json::from_slice(bytes) {
-        let _ = RequestLog::new(Timestamp(1)).search(&filter, from, limit);
+        let _ = RequestLog::new(Timestamp(1), 1000).search(&filter, from, limit);
     }
     if let Ok(TrafficReply::Usage(found)) = serde_json::from_slice(bytes) {
         for counts in found.sums.groups.values() {

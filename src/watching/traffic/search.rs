@@ -41,7 +41,7 @@ impl Shared {
         self.log.blocking_lock().complete_since().min(oldest.unwrap_or(Timestamp(u64::MAX)))
     }
 
-    /// Returns at most `limit` requests: the oldest in memory from a position on, or the newest of all.
+    /// Returns at most `limit` requests: the oldest from a position on, or the newest of all.
     pub(super) fn requests(
         &self,
         filter: &RequestFilter,
@@ -49,18 +49,38 @@ impl Shared {
         limit: usize,
         deadline: Instant,
     ) -> Result<FoundRequests, StorageError> {
-        let mut found = self.log.blocking_lock().search(filter, from, limit);
+        let found = match from {
+            Some(from) => self.requests_from(filter, from, limit, deadline)?,
+            None => self.newest_requests(filter, limit, deadline)?,
+        };
+        Ok(FoundRequests {
+            complete_since: self.complete_since(self.disk.requests.oldest()),
+            postgres_error: self.postgres_error.lock().clone(),
+            disk_error: self.disk.error(),
+            ..found
+        })
+    }
+
+    fn newest_requests(
+        &self,
+        filter: &RequestFilter,
+        limit: usize,
+        deadline: Instant,
+    ) -> Result<FoundRequests, StorageError> {
+        let mut found = self.log.blocking_lock().search(filter, None, limit);
+        // The files can gain newer entries during the search. A follower gets those with its next query.
+        let next = found.next;
         let needed = if filter.id.is_some() { limit.min(1) } else { limit };
         let mut add = |block: Vec<LoggedRequest>| {
             let entries = &mut found.entries;
-            entries.extend(block.into_iter().filter(|entry| filter.matches(entry)));
+            entries.extend(block.into_iter().filter(|entry| entry.position < next && filter.matches(entry)));
             entries.sort_by_key(|entry| Reverse(entry.key()));
             entries.dedup_by_key(|entry| entry.key());
             entries.truncate(limit);
             entries.last().filter(|_| entries.len() >= needed).map_or(filter.since, |last| last.at)
         };
         let since = add(Vec::new());
-        if from.is_none() && limit > 0 && since < found.complete_since {
+        if limit > 0 && since < found.complete_since {
             let newest = found.complete_since + CLOCK_SETBACK_MAX;
             let until = filter.before.map_or(newest, |(at, _)| at.min(newest));
             found.stopped_at = self
@@ -68,12 +88,7 @@ impl Shared {
                 .requests
                 .search(Search { resources: filter.resources.as_ref(), since, until, deadline }, &mut add)?;
         }
-        Ok(FoundRequests {
-            complete_since: self.complete_since(self.disk.requests.oldest()),
-            postgres_error: self.postgres_error.lock().clone(),
-            disk_error: self.disk.error(),
-            ..found
-        })
+        Ok(found)
     }
 
     pub(super) fn usage(&self, filter: &UsageFilter) -> Result<FoundUsage, StorageError> {

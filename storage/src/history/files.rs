@@ -3,6 +3,9 @@
 //! A new file begins with each hour, after each start or error, and after 1 MiB. Its name is the time of its oldest entry, in
 //! milliseconds. It consists of blocks: length, CRC-32, and a list of entries in bincode and zstd. Nothing is read at a start.
 //!
+//! Requests have positions, and are stored in that order. The names of their files also contain the first position, so that a
+//! follower finds its file without reading any other.
+//!
 //! A search remembers the times of each block that it has decoded. So the next page of a result decodes only its own blocks.
 
 use std::{
@@ -10,8 +13,9 @@ use std::{
     fs::{self, OpenOptions},
     io::{self, Write as _},
     marker::PhantomData,
+    ops::ControlFlow,
     os::unix::fs::OpenOptionsExt as _,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -23,11 +27,13 @@ use pangolin_core::{
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{TimeSpan, pack, unpack};
+use super::{TimeSpan, legacy, pack, unpack};
 use crate::{DiskSpace, StorageError, state_dir::create};
 
-/// The ending of the files. Another format needs another one, so that this version ignores its files after a rollback.
+/// The ending of files without positions. Another format needs another one, so that this version ignores its files after a rollback.
 const ENDING: &str = ".v1";
+/// The ending of files whose entries have positions.
+const ENDING_WITH_POSITIONS: &str = ".v2";
 /// Size after which the next file begins: about 25,000 requests.
 const FILE_BYTES: u64 = 1 << 20;
 /// Most entries in a block.
@@ -51,6 +57,19 @@ pub trait Logged: Serialize + DeserializeOwned {
     fn at(&self) -> Timestamp;
     /// Returns its resource.
     fn resource(&self) -> ResourceId;
+
+    /// Returns its position in the log of the node, if entries of this type have one.
+    fn position(&self) -> Option<u64> {
+        None
+    }
+
+    /// Decodes a block of a file without positions.
+    ///
+    /// # Errors
+    /// The block has another format.
+    fn unpack_without_positions(block: &[u8]) -> io::Result<Vec<Self>> {
+        unpack(block)
+    }
 }
 
 impl Logged for LoggedRequest {
@@ -60,6 +79,14 @@ impl Logged for LoggedRequest {
 
     fn resource(&self) -> ResourceId {
         self.resource.unwrap_or_default()
+    }
+
+    fn position(&self) -> Option<u64> {
+        Some(self.position)
+    }
+
+    fn unpack_without_positions(block: &[u8]) -> io::Result<Vec<Self>> {
+        legacy::unpack_requests(block)
     }
 }
 
@@ -92,6 +119,8 @@ impl ResourceBits {
 #[derive(Debug)]
 struct FileInfo {
     size: u64,
+    /// The position of its first entry.
+    position: Option<u64>,
     /// The resources of its entries. `None` until a file of an earlier run has been read.
     resources: Option<ResourceBits>,
     /// A search keeps its own reference, so that it can't describe a later file with the same name.
@@ -99,8 +128,8 @@ struct FileInfo {
 }
 
 impl FileInfo {
-    fn new(size: u64, resources: Option<ResourceBits>) -> Self {
-        Self { size, resources, index: Arc::default() }
+    fn new(size: u64, position: Option<u64>, resources: Option<ResourceBits>) -> Self {
+        Self { size, position, resources, index: Arc::default() }
     }
 }
 
@@ -122,6 +151,7 @@ impl BlockIndex {
 /// A file that a search might read.
 struct Candidate {
     start: Timestamp,
+    position: Option<u64>,
     size: u64,
     has_resources: bool,
     index: Arc<Mutex<BlockIndex>>,
@@ -174,19 +204,39 @@ pub(super) fn blocks(file: &[u8]) -> io::Result<Vec<&[u8]>> {
     Ok(found)
 }
 
+/// Returns the time and the position in the name of a file.
+fn parse_name(name: &str) -> Option<(Timestamp, Option<u64>)> {
+    if let Some(start) = name.strip_suffix(ENDING) {
+        return Some((Timestamp(start.parse().ok()?), None));
+    }
+    let (start, position) = name.strip_suffix(ENDING_WITH_POSITIONS)?.split_once('-')?;
+    Some((Timestamp(start.parse().ok()?), Some(position.parse().ok()?)))
+}
+
+/// Returns the content of a file. It is empty if the file has just been deleted.
+fn read_file(path: &Path) -> Result<Vec<u8>, StorageError> {
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        bytes => bytes.map_err(|error| StorageError::io("read", path, &error)),
+    }
+}
+
 impl<T: Logged> HourFiles<T> {
     /// Lists the files. The directory is created with the first entry.
     #[must_use]
     pub fn open(dir: PathBuf) -> Self {
         let listed = fs::read_dir(&dir).into_iter().flatten().flatten().filter_map(|file| {
-            let start = file.file_name().to_str()?.strip_suffix(ENDING)?.parse().ok()?;
-            Some((Timestamp(start), FileInfo::new(file.metadata().ok()?.len(), None)))
+            let (start, position) = parse_name(file.file_name().to_str()?)?;
+            Some((start, FileInfo::new(file.metadata().ok()?.len(), position, None)))
         });
         Self { files: Mutex::new(listed.collect()), dir, current: Mutex::default(), entries: PhantomData }
     }
 
-    fn path(&self, start: Timestamp) -> PathBuf {
-        self.dir.join(format!("{}{ENDING}", start.0))
+    fn path(&self, Timestamp(start): Timestamp, position: Option<u64>) -> PathBuf {
+        self.dir.join(match position {
+            Some(position) => format!("{start}-{position}{ENDING_WITH_POSITIONS}"),
+            None => format!("{start}{ENDING}"),
+        })
     }
 
     /// Returns the time of the oldest entry.
@@ -199,14 +249,14 @@ impl<T: Logged> HourFiles<T> {
     /// # Errors
     /// The disk has little space, or has failed. Some of the entries are not stored.
     pub fn append(&self, mut entries: Vec<T>, limit: u64) -> Result<(), StorageError> {
-        entries.sort_by_key(T::at);
+        entries.sort_by_key(|entry| (entry.position(), entry.at()));
         let hours = entries.chunk_by(|a, b| Step::Hour.start_of(a.at()) == Step::Hour.start_of(b.at()));
         hours.flat_map(|hour| hour.chunks(BLOCK_MAX)).try_for_each(|block| self.append_block(block, limit))
     }
 
     fn append_block(&self, entries: &[T], limit: u64) -> Result<(), StorageError> {
         let failed = |error| StorageError::io("write", &self.dir, &error);
-        let first = entries[0].at();
+        let first = entries.iter().map(T::at).min().unwrap_or_default();
         let body = pack(entries).map_err(failed)?;
         let length = u32::try_from(body.len()).unwrap_or_default();
         let block = [&length.to_le_bytes()[..], &crc32fast::hash(&body).to_le_bytes(), &body].concat();
@@ -227,13 +277,15 @@ impl<T: Logged> HourFiles<T> {
         };
         let unused = || (0..=first.0).rev().map(Timestamp).find(|start| !files.contains_key(start));
         let start = current.take().filter(fits).or_else(unused).unwrap_or(first);
+        let position = files.get(&start).map_or_else(|| entries[0].position(), |file| file.position);
         let mut file = OpenOptions::new()
             .append(true)
             .create(true)
             .mode(0o600)
-            .open(self.path(start))
+            .open(self.path(start, position))
             .map_err(failed)?;
-        let info = files.entry(start).or_insert_with(|| FileInfo::new(0, Some(ResourceBits::EMPTY)));
+        let info =
+            files.entry(start).or_insert_with(|| FileInfo::new(0, position, Some(ResourceBits::EMPTY)));
         info.size += block.len() as u64;
         if let Some(resources) = &mut info.resources {
             entries.iter().for_each(|entry| resources.add(entry.resource()));
@@ -258,7 +310,7 @@ impl<T: Logged> HourFiles<T> {
         while let Some(oldest) = files.first_entry()
             && (total > limit || *oldest.key() < kept_from(now) || (total > KEPT_BYTES && self.is_disk_low()))
         {
-            let path = self.path(*oldest.key());
+            let path = self.path(*oldest.key(), oldest.get().position);
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(StorageError::io("delete", &path, &error));
@@ -286,6 +338,7 @@ impl<T: Logged> HourFiles<T> {
             |file: &FileInfo| resources.and(file.resources.as_ref()).is_none_or(|own| own.overlaps(&wanted));
         let candidate = |(start, file): (&Timestamp, &FileInfo)| Candidate {
             start: *start,
+            position: file.position,
             size: file.size,
             has_resources: is_wanted(file),
             index: Arc::clone(&file.index),
@@ -307,6 +360,44 @@ impl<T: Logged> HourFiles<T> {
         Ok(None)
     }
 
+    /// Returns a position shortly before the entries since a time. `None`: no file with positions is older.
+    pub fn position_before(&self, time: Timestamp) -> Option<u64> {
+        self.files.lock().range(..=time - DISORDER).rev().find_map(|(_, file)| file.position)
+    }
+
+    /// Passes the entries from a position on to `read`, each once and in the order of their positions, until it breaks. Damaged parts
+    /// are left out, so that they don't stop a follower permanently. It sees them as gaps in the positions.
+    ///
+    /// # Errors
+    /// A file can't be read.
+    pub fn read_from(
+        &self,
+        mut from: u64,
+        read: &mut dyn FnMut(T) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, StorageError> {
+        let mut files: Vec<(u64, Timestamp)> =
+            self.files.lock().iter().filter_map(|(start, file)| Some((file.position?, *start))).collect();
+        files.sort_unstable();
+        let first = files.partition_point(|(position, _)| *position <= from).saturating_sub(1);
+        let decode = |block: &[u8]| unpack::<Vec<T>>(block).unwrap_or_default();
+        for (position, start) in &files[first..] {
+            let bytes = read_file(&self.path(*start, Some(*position)))?;
+            let blocks = blocks(&bytes).unwrap_or_default();
+            let is_passed =
+                |block: &&[u8]| decode(block).last().and_then(T::position).is_some_and(|last| last < from);
+            let passed = if *position < from { blocks.partition_point(is_passed) } else { 0 };
+            for entry in blocks[passed..].iter().flat_map(|block| decode(block)) {
+                // After a failed write, the next file repeats some entries.
+                let Some(position) = entry.position().filter(|position| *position >= from) else { continue };
+                from = position.saturating_add(1);
+                if read(entry).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
     /// Passes the blocks of one file to `read`, and returns the time before which it needs no more entries.
     fn search_file(
         &self,
@@ -315,12 +406,8 @@ impl<T: Logged> HourFiles<T> {
         until: Timestamp,
         read: &mut dyn FnMut(Vec<T>) -> Timestamp,
     ) -> Result<Timestamp, StorageError> {
-        let path = self.path(file.start);
-        let bytes = match fs::read(&path) {
-            // A file can be deleted during the search.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(since),
-            bytes => bytes.map_err(|error| StorageError::io("read", &path, &error))?,
-        };
+        let path = self.path(file.start, file.position);
+        let bytes = read_file(&path)?;
         let unreadable =
             |error: io::Error| StorageError::History { path: path.clone(), found: error.to_string() };
         let blocks = blocks(&bytes).map_err(unreadable)?;
@@ -332,7 +419,9 @@ impl<T: Logged> HourFiles<T> {
             if position < known && !span.overlaps(since, until) {
                 continue;
             }
-            let entries: Vec<T> = unpack(block).map_err(unreadable)?;
+            let entries =
+                if file.position.is_some() { unpack(block) } else { T::unpack_without_positions(block) };
+            let entries: Vec<T> = entries.map_err(unreadable)?;
             for entry in &entries {
                 found.add(entry.resource());
                 span.add(entry.at());

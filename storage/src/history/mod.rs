@@ -3,8 +3,10 @@
 //! Requests and visits are in [`HourFiles`], because sled can't keep a size. Usage and outages are small, and in [`Periods`].
 
 mod files;
+mod legacy;
 mod periods;
 mod retention;
+mod runs;
 mod span;
 
 use std::{
@@ -16,6 +18,7 @@ pub use files::{HourFiles, Logged, Search, kept_from};
 use pangolin_core::values::codec;
 pub use periods::{Periods, Table};
 pub use retention::RetentionClock;
+pub use runs::Runs;
 use serde::{Serialize, de::DeserializeOwned};
 pub use span::TimeSpan;
 use zstd::zstd_safe::{DCtx, ResetDirective, get_error_name};
@@ -49,7 +52,10 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     type Block = Vec<pangolin_core::model::request_log::LoggedRequest>;
     let packed = zstd::bulk::compress(bytes, LEVEL).unwrap_or_default();
     let blocks = files::blocks(bytes).unwrap_or_default();
-    blocks.into_iter().chain([bytes, &packed]).for_each(|block| drop(unpack::<Block>(block)));
+    for block in blocks.into_iter().chain([bytes, &packed]) {
+        drop(unpack::<Block>(block));
+        drop(legacy::unpack_requests(block));
+    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::{
 
 use pangolin_core::{
     ResourceId, Timestamp,
-    model::request_log::{LoggedCredentials, LoggedRequest, Protocol, Visit},
+    model::request_log::{LoggedCredentials, LoggedRequest, Protocol, RequestOutcome, Visit, Visitor},
     values::EdgeRequestId,
 };
 use sha2::{Digest as _, Sha256};
@@ -79,7 +79,7 @@ fn three_times_the_limit_leaves_the_newest_requests_within_it() {
 fn a_truncated_file_loses_only_its_end() {
     let dir = tempfile::tempdir().expect("a directory");
     let files = HourFiles::open(dir.path().into());
-    let path = dir.path().join(format!("{START}.v1"));
+    let path = dir.path().join(format!("{START}-0.v2"));
     let ends = [0, 1, 2]
         .map(|at| files.append(vec![request(at)], u64::MAX).map(|()| size(dir.path())).expect("written"));
     let whole = fs::read(&path).expect("a file");
@@ -95,12 +95,12 @@ fn a_truncated_file_loses_only_its_end() {
 fn damage_is_an_error_but_not_a_torn_end_or_a_file_of_a_later_version() {
     let dir = tempfile::tempdir().expect("a directory");
     let files = HourFiles::open(dir.path().into());
-    let path = dir.path().join(format!("{START}.v1"));
+    let path = dir.path().join(format!("{START}-0.v2"));
     files.append(vec![request(0)], u64::MAX).expect("written");
     let first = fs::read(&path).expect("a file").len();
     files.append(vec![request(1)], u64::MAX).expect("written");
     let whole = fs::read(&path).expect("a file");
-    fs::write(dir.path().join(format!("{}.v2", START + 1)), "another format").expect("written");
+    fs::write(dir.path().join(format!("{}-0.v3", START + 1)), "another format").expect("written");
     let files = HourFiles::open(dir.path().into());
     for zeros in first..whole.len() - 8 {
         fs::write(&path, [&whole[..zeros], &[0; 4096]].concat()).expect("written");
@@ -273,4 +273,36 @@ fn the_encoding_of_requests_and_visits_is_fixed() {
     let expected = "0107070707070707070707070707070707fd00505c18a30100000001000000c0000201000000012f00030000000000000100\
                     00000100000100000000000000000000000000000001000200c000020100c0000201fd00505c18a3010000fd00505c18a301000001";
     assert_eq!(hex::encode(codec::encode(&(&entry, Visit::of(&entry))).expect("encoded")), expected);
+}
+
+#[test]
+fn requests_in_files_of_0_7_are_read_beside_new_ones() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let none = None::<u8>;
+    // bincode encodes a struct like the tuple of its fields.
+    let client = std::net::IpAddr::from([192, 0, 2, 1]);
+    let origin =
+        (EdgeRequestId([7; 16]), Timestamp(START), 2_u64, Some(ResourceId(3)), Protocol::Http, client);
+    let texts = (none, "GET", "pay.example.com", "/salaries");
+    let result = (Some(200_u16), RequestOutcome::Answered, none, none, 900_u64, Some(800_u64), 0_u64, 17_u64);
+    let credentials = LoggedCredentials { has_token: true, ..LoggedCredentials::default() };
+    let block = pack(&vec![(origin, texts, result, (none, none, Some(credentials), Some("tokenid")))])
+        .expect("packed");
+    let length = u32::try_from(block.len()).expect("short");
+    let file = [&length.to_le_bytes()[..], &crc32fast::hash(&block).to_le_bytes(), &block].concat();
+    fs::write(dir.path().join(format!("{START}.v1")), file).expect("written");
+
+    let files = HourFiles::open(dir.path().into());
+    files.append(vec![LoggedRequest { position: 9, ..request(5) }], u64::MAX).expect("written");
+    let mut found = Vec::new();
+    let mut add = |block: Vec<LoggedRequest>| {
+        found.extend(block);
+        Timestamp(0)
+    };
+    files.search(all(), &mut add).expect("readable");
+    let [new, former] = &found[..] else { panic!("{found:?}") };
+    assert_eq!((new.position, &*former.path, former.bytes_out), (9, "/salaries", 17));
+    assert_eq!(former.visitor(), Visitor::Key("tokenid".into()));
+    files.prune(Timestamp(START), 0).expect("deleted");
+    assert_eq!(size(dir.path()), 0);
 }

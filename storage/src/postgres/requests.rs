@@ -4,7 +4,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use pangolin_core::{
     NodeId, ResourceId, SiteId, TargetId, Timestamp,
-    model::request_log::{LoggedRequest, Protocol, RequestFilter, RequestOutcome},
+    model::request_log::{
+        CredentialKind, LoggedRequest, NamedCredential, Protocol, RequestFilter, RequestOutcome,
+    },
     values::EdgeRequestId,
 };
 use serde_json::json;
@@ -29,16 +31,18 @@ SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET LOCAL statement_
 pub(super) const WRITE_LIMITS: &str = "
 SET LOCAL idle_in_transaction_session_timeout = '5s'; SET LOCAL lock_timeout = '10s'; SET LOCAL jit = off";
 
+/// `request.*` returns the columns of credentials if they exist. They are missing until a leader of this version has added them.
 const SEARCH: &str = "
 SELECT id, (extract(epoch FROM at) * 1000)::bigint, node_id, resource_id, protocol, host(client), user_name, method, host, path,
-    status, outcome, reason, rule, duration_us, latency_us, bytes_in, bytes_out, target_id, site_id, relay_node_id
+    status, outcome, reason, rule, duration_us, latency_us, bytes_in, bytes_out, target_id, site_id, relay_node_id,
+    request.*
 FROM pangolin.request
 WHERE ($1 IS NULL OR id = $1) AND ($2 IS NULL OR lower(user_name) = lower($2) AND user_name IS NOT NULL)
     AND ($3 IS NULL OR client = $3::inet) AND ($4 IS NULL OR outcome = $4) AND at >= $5::timestamptz
     AND ($6 IS NULL OR (at, id) < ($6::timestamptz, $7)) AND ($8 IS NULL OR status BETWEEN $8 AND $9)
     AND ($10 IS NULL OR latency_us >= $10) AND ($11 IS NULL OR resource_id = $11)
-    AND ($13 IS NULL OR resource_id = ANY($13))
-ORDER BY at DESC, id DESC LIMIT $12";
+    AND ($13 IS NULL OR resource_id = ANY($13))";
+const ORDER: &str = "ORDER BY request.at DESC, request.id DESC LIMIT $12";
 
 const OLDEST: &str = "SELECT (extract(epoch FROM min(at)) * 1000)::bigint FROM pangolin.request";
 
@@ -48,6 +52,14 @@ SELECT (extract(epoch FROM at) * 1000)::bigint FROM pangolin.request ORDER BY at
 
 /// Most rows that one statement deletes, so that new requests don't wait long.
 pub(super) const DELETE_MAX: u64 = 50_000;
+
+fn id_column(kind: CredentialKind) -> String {
+    format!("{}_id", kind.name())
+}
+
+fn name_column(kind: CredentialKind) -> String {
+    format!("{}_name", kind.name())
+}
 
 pub(super) fn table() -> Table {
     let text = |name, comment| Column::new(name, "text", comment);
@@ -61,7 +73,7 @@ pub(super) fn table() -> Table {
             "The ID on error pages and in the header field X-Request-Id.",
         ),
     ];
-    let columns = vec![
+    let mut columns = vec![
         number("node_id", "The node that has received it."),
         number("resource_id", "Its resource. Null: the name is not published."),
         text("protocol", "http, websocket, tcp, udp or tls."),
@@ -82,6 +94,11 @@ pub(super) fn table() -> Table {
         number("site_id", "The site of this target."),
         number("relay_node_id", "The other node whose tunnel was used."),
     ];
+    for kind in CredentialKind::ALL {
+        let label = kind.label();
+        columns.push(Column::new(&id_column(kind), "text", &format!("Public ID of its {label}.")));
+        columns.push(Column::new(&name_column(kind), "text", &format!("Name of this {label} at that time.")));
+    }
     let comment = "A request, connection or UDP flow of a visitor.";
     Table { setup: INDEXES, ..Table::new(READABLE, "request", comment, key, columns) }
 }
@@ -90,7 +107,7 @@ pub(super) fn table() -> Table {
 #[must_use]
 pub fn request_row(request: &LoggedRequest) -> String {
     let (target, site) = request.target.unzip();
-    let row = json!({
+    let mut row = json!({
         "at": request.at.to_string(), "id": request.id.to_string(), "node_id": request.node, "resource_id": request.resource,
         "protocol": request.protocol.name(), "client": request.client, "user_name": request.user, "method": request.method,
         "host": request.host, "path": request.path, "status": request.status, "outcome": request.outcome.name(),
@@ -98,7 +115,17 @@ pub fn request_row(request: &LoggedRequest) -> String {
         "latency_us": request.latency_us, "bytes_in": request.bytes_in, "bytes_out": request.bytes_out,
         "target_id": target, "site_id": site, "relay_node_id": request.relay,
     });
+    for NamedCredential { kind, id, name } in &request.named_credentials {
+        row[id_column(*kind)] = json!(id);
+        row[name_column(*kind)] = json!(name);
+    }
     storable(row).to_string()
+}
+
+/// Reads a credential from a row of [`SEARCH`].
+fn decode_credential(row: &Row, kind: CredentialKind) -> Option<NamedCredential> {
+    let text = |column: String| row.try_get::<_, Option<&str>>(column.as_str()).ok().flatten().map(Box::from);
+    Some(NamedCredential { kind, id: text(id_column(kind))?, name: text(name_column(kind)) })
 }
 
 /// Reads a row of [`SEARCH`]. Values that this version does not know get a default.
@@ -133,7 +160,11 @@ fn decode(row: &Row) -> Result<LoggedRequest, tokio_postgres::Error> {
         target: number(18)?.map(TargetId).zip(number(19)?.map(SiteId)),
         relay: number(20)?.map(NodeId),
         credentials: None,
-        access_key: None,
+        named_credentials: CredentialKind::ALL
+            .into_iter()
+            .filter_map(|kind| decode_credential(row, kind))
+            .collect(),
+        position: 0,
     })
 }
 
@@ -213,13 +244,19 @@ impl Postgres {
         let mut parameters: Vec<Parameter<'_>> = texts.iter().map(|text| (text as _, Type::TEXT)).collect();
         parameters.extend(numbers.iter().map(|number| (number as _, Type::INT8)));
         parameters.push((&resources, Type::INT8_ARRAY));
+        let mut statement = format!("{SEARCH} {ORDER}");
+        if let Some(credential) = &filter.credential {
+            parameters.push((credential, Type::TEXT));
+            let columns = CredentialKind::ALL.map(id_column).join(", ");
+            statement = format!("{SEARCH} AND $14 IN ({columns}) {ORDER}");
+        }
         let found = self.with("read the requests", async |client| {
             let transaction = client.transaction().await?;
             if !begin(&transaction, READ_LIMITS, own).await? {
                 return Ok(None);
             }
             let oldest = unsigned(&transaction.query_typed_one(OLDEST, &[]).await?, 0)?;
-            let rows = transaction.query_typed(SEARCH, &parameters).await?;
+            let rows = transaction.query_typed(&statement, &parameters).await?;
             let requests = rows.iter().map(decode).collect::<Result<Vec<_>, _>>()?;
             Ok(Some((requests, (oldest > 0).then_some(Timestamp(oldest)))))
         });

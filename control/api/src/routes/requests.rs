@@ -24,7 +24,8 @@ use crate::{
     response::ApiResponse,
     route_table::Routes,
     traffic::{
-        requests::{Positions, key, newer, newest, positions},
+        positions::Positions,
+        requests::{key, newer, newest},
         since,
     },
 };
@@ -37,6 +38,8 @@ const WAIT_MAX: u64 = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Longest user name in a filter, in bytes. Entries contain no longer ones.
 const USER_MAX: usize = 256;
+/// Longest public ID of a credential.
+const ID_MAX: usize = 64;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(list);
@@ -52,6 +55,15 @@ fn filter(call: &Call, query: &RequestsQuery) -> Result<RequestFilter, ApiFailur
     if query.user.as_ref().is_some_and(|user| user.len() > USER_MAX) {
         return Err(ApiFailure::invalid(format!("invalid user: use at most {USER_MAX} bytes")).field("user"));
     }
+    let is_id = |id: &String| {
+        (1..=ID_MAX).contains(&id.len())
+            && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    // The message must not repeat the text, because it might be a whole token.
+    if !query.credential.as_ref().is_none_or(is_id) {
+        let message = "invalid credential: use its public ID, which for a token is the part before the dot";
+        return Err(ApiFailure::invalid(message.to_owned()).field("credential"));
+    }
     let id = |text: &str| text.parse().map_err(|_| invalid("id", text, "use 32 hexadecimal digits"));
     let status = |text: &str| text.parse().map_err(|advice| invalid("status", text, advice));
     let outcome = |text: &str| {
@@ -64,6 +76,7 @@ fn filter(call: &Call, query: &RequestsQuery) -> Result<RequestFilter, ApiFailur
         resources: call.selected_resources(query.org.as_ref(), query.resource)?,
         id: query.id.as_deref().map(id).transpose()?,
         user: query.user.clone(),
+        credential: query.credential.clone(),
         client: query.client.map(|client| client.to_canonical()),
         status: query.status.as_deref().map(status).transpose()?,
         outcome: query.outcome.as_deref().map(outcome).transpose()?,
@@ -89,7 +102,7 @@ async fn list(call: CallTo<GetRequests>) -> Reply<GetRequests> {
             if let Some(id) = query.resource {
                 call.view().resource(id)?;
             }
-            follow(&call, &filter, limit, positions(after)?, Duration::from_secs(wait)).await?
+            follow(&call, &filter, limit, Positions::parse(after)?, Duration::from_secs(wait)).await?
         }
         (None, 0) => newest(&call, &filter, limit).await,
         (_, wait) => {
@@ -112,7 +125,8 @@ async fn follow(
     loop {
         let page = newer(call, filter, limit, &mut positions).await;
         call.check_again()?;
-        let is_ready = !page.requests.is_empty() || page.missed > 0 || Instant::now() + POLL_INTERVAL > end;
+        let is_ready =
+            !page.requests.is_empty() || page.more || page.missed > 0 || Instant::now() + POLL_INTERVAL > end;
         // If this node stops, clients continue on another one.
         if is_ready || timeout(POLL_INTERVAL, call.app.node.stopping()).await.is_ok() {
             return Ok(page);

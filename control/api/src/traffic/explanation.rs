@@ -88,6 +88,7 @@ fn facts(call: &Call, request: &VisitorRequest) -> Vec<String> {
     let names_nodes = call.principal.can_read_cluster();
     let place = if names_nodes { format!(", at node {node}") } else { String::new() };
     let mut facts = vec![format!("{what} {host}{path} from {client}{user}{place}")];
+    facts.extend(request.credentials.iter().map(|credential| format!("sent with {credential}")));
     if let Some((priority, resource)) = request.rule.zip(request.resource_id) {
         let prefix = format!("{priority} ");
         facts.push(

@@ -25,7 +25,7 @@ pub enum TrafficQuery {
     Requests {
         /// Conditions for the entries.
         filter: RequestFilter,
-        /// Return the oldest entries from this position on. None: the newest ones.
+        /// Return the oldest entries from this position on. 0: from the time in the filter on. None: the newest ones.
         from: Option<u64>,
         /// Most entries.
         limit: usize,
@@ -120,7 +120,7 @@ pub struct FoundRequests {
     pub next: u64,
     /// Whether there are entries from this position on.
     pub more: bool,
-    /// Number of entries from the requested position on that were already replaced.
+    /// Number of entries from the requested position on that the node no longer has. An unknown number counts as 1.
     pub missed: u64,
     /// The log contains all entries since this time.
     pub complete_since: Timestamp,

@@ -3,6 +3,7 @@
 pub(crate) mod bans;
 pub(crate) mod explanation;
 pub(crate) mod messages;
+pub(crate) mod positions;
 pub(crate) mod preview;
 pub(crate) mod requests;
 

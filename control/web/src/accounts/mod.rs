@@ -19,6 +19,7 @@ mod provider;
 mod provider_finish;
 mod provider_logout;
 mod request;
+mod request_log;
 mod reset;
 mod routes;
 mod sentences;
@@ -37,7 +38,6 @@ pub use confirmation::{ConfirmationError, Factors};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 pub use launcher::ReadStates;
 pub(crate) use launcher::is_in_launcher;
-pub use oidc::RecordVisit;
 use pangolin_core::{
     Actor, Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId, model::access::AccountChange,
     values::ClientId,
@@ -46,6 +46,7 @@ use pangolin_edge::{EdgeBody, RequestBody, wanted_languages};
 use pangolin_languages::{Language, in_language, tr, with_language};
 use pangolin_raft::{EffectiveCluster, Proposal};
 use request::{Destination, Login, PageRequest};
+pub use request_log::RecordSignIn;
 use reset::Mailed;
 pub(crate) use session::{APPLICATION_SESSION, sign_out_scope};
 use tower::Service as _;
@@ -104,6 +105,7 @@ pub struct AccountPages {
     mailed: Mailed,
     assertions: Arc<Assertions>,
     records: Arc<AccessRecords>,
+    record_sign_in: RecordSignIn,
     activity: Arc<crate::gate::SessionActivity>,
     confirmations: confirmation::Confirmations,
     oidc: oidc::OidcEndpoints,
@@ -121,7 +123,7 @@ enum ChangeFailure {
 impl AccountPages {
     /// Prepares the pages. They share the limits for wrong attempts with the gate.
     #[must_use]
-    pub fn new(gate: &NodeGate, states: ReadStates, record_visit: RecordVisit) -> Self {
+    pub fn new(gate: &NodeGate, states: ReadStates, record_sign_in: RecordSignIn) -> Self {
         let cluster = gate.cluster.clone();
         let keys = gate.keys.clone();
         let passwords = gate.passwords.clone();
@@ -132,7 +134,7 @@ impl AccountPages {
         let proofs = SignedVisits::new(keys.clone(), "entered passwords");
         let providers = Providers::default();
         let mailed = Mailed::default();
-        let oidc = oidc::OidcEndpoints::new(keys.clone(), gate.contact.clone(), record_visit);
+        let oidc = oidc::OidcEndpoints::new(keys.clone(), gate.contact.clone());
         let routes = routes::all();
         Self {
             cluster,
@@ -145,6 +147,7 @@ impl AccountPages {
             mailed,
             assertions,
             records,
+            record_sign_in,
             activity,
             confirmations: Default::default(),
             oidc,

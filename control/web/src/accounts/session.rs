@@ -224,6 +224,7 @@ impl AccountPages {
                 account::no_access(application, &user.email, SIGN_OUT, &Destination::fields(destination));
             let topic = (resource.id, login.user.id);
             self.records.sign_in_refused(topic, &user.email, request.peer, &format!("no access to {host}"));
+            self.log_no_access(&state, request, login, resource);
             return html(StatusCode::FORBIDDEN, page);
         }
         if sign_in.is_some_and(|sign_in| sign_in.second_factor) && user.factors < 2 {

@@ -23,7 +23,7 @@ struct Browser {
 impl Browser {
     fn new(lab: &Lab) -> Self {
         let states = Box::new(|_| ready(Default::default()).boxed());
-        let pages = Arc::new(AccountPages::new(&lab.gate, states, Box::new(|_, _, _| ())));
+        let pages = Arc::new(AccountPages::new(&lab.gate, states, Box::new(|_| ())));
         let host = lab.gate.cluster.effective_state().settings().expect("settings").control_host.to_string();
         Self { pages, host, cookie: String::new() }
     }

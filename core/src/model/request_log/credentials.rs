@@ -1,6 +1,63 @@
-//! What the log keeps about the credentials of a request, so that its access check can be repeated with other settings.
+//! What the log keeps about the credentials of a request: their public IDs, and enough to repeat its access check with other
+//! settings.
 
 use serde::{Deserialize, Serialize};
+
+/// The kinds of credentials that have a public ID. Nodes store it with bincode, so variants are only appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum CredentialKind {
+    /// A share link.
+    ShareLink,
+    /// An access token of a resource.
+    AccessToken,
+    /// A token with which programs act as a person.
+    PersonalToken,
+    /// The client certificate of a device.
+    Certificate,
+    /// The profile of a device in the VPN.
+    VpnProfile,
+}
+
+impl CredentialKind {
+    /// All kinds, in their order.
+    pub const ALL: [Self; 5] =
+        [Self::ShareLink, Self::AccessToken, Self::PersonalToken, Self::Certificate, Self::VpnProfile];
+
+    /// Returns the name in the API and in Postgres.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::ShareLink => "share_link",
+            Self::AccessToken => "access_token",
+            Self::PersonalToken => "personal_token",
+            Self::Certificate => "certificate",
+            Self::VpnProfile => "vpn_profile",
+        }
+    }
+
+    /// Returns the term for people.
+    #[must_use]
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::ShareLink => "share link",
+            Self::AccessToken => "access token",
+            Self::PersonalToken => "personal token",
+            Self::Certificate => "certificate",
+            Self::VpnProfile => "VPN profile",
+        }
+    }
+}
+
+/// A credential whose secret the client has proved. It can still be refused, for example because it has expired.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedCredential {
+    /// Its kind.
+    pub kind: CredentialKind,
+    /// Its public ID.
+    pub id: Box<str>,
+    /// Its name at the time of the request, so that the entry is still clear after its deletion.
+    pub name: Option<Box<str>>,
+}
 
 /// Which valid credentials a request had. It contains none of their values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::LoggedCredentials;
+use super::{LoggedCredentials, NamedCredential};
 use crate::values::{EdgeRequestId, NodeId, ResourceId, SiteId, TargetId, Timestamp};
 
 /// The reason in the entries of a resource that an operator has put into maintenance.
@@ -117,9 +117,12 @@ pub struct LoggedRequest {
     /// The input of its access check. `None`: it has ended before, or is not HTTP. Postgres does not store this.
     #[serde(default)]
     pub credentials: Option<LoggedCredentials>,
-    /// The public ID of its share link or access token. Postgres does not store this.
+    /// Its credentials that have a public ID, sorted by kind. There is at most one of each kind.
     #[serde(default)]
-    pub access_key: Option<Box<str>>,
+    pub named_credentials: Box<[NamedCredential]>,
+    /// Its position in the log of its node. 0: it is not known. Postgres does not store this.
+    #[serde(default)]
+    pub position: u64,
 }
 
 impl LoggedRequest {
@@ -148,7 +151,18 @@ impl LoggedRequest {
             target: None,
             relay: None,
             credentials: None,
-            access_key: None,
+            named_credentials: Box::default(),
+            position: 0,
+        }
+    }
+
+    /// Adds a credential, unless it has one of this kind.
+    pub fn add_credential(&mut self, credential: NamedCredential) {
+        if let Err(index) = self.named_credentials.binary_search_by_key(&credential.kind, |own| own.kind) {
+            let mut all = std::mem::take(&mut self.named_credentials).into_vec();
+            all.reserve_exact(1);
+            all.insert(index, credential);
+            self.named_credentials = all.into();
         }
     }
 
@@ -165,11 +179,15 @@ impl LoggedRequest {
             || (self.status >= Some(500) && self.reason.as_deref() != Some(MAINTENANCE_REASON))
     }
 
-    /// Returns the length of its texts, in bytes.
+    /// Returns the size of its texts and its named credentials, in bytes.
     #[must_use]
     pub fn text_len(&self) -> usize {
-        let optional = self.user.iter().chain(&self.reason).chain(&self.access_key);
-        optional.chain([&self.method, &self.host, &self.path]).map(|text| text.len()).sum()
+        let credentials =
+            self.named_credentials.iter().flat_map(|named| named.name.iter().chain([&named.id]));
+        let optional = self.user.iter().chain(&self.reason).chain(credentials);
+        let texts: usize =
+            optional.chain([&self.method, &self.host, &self.path]).map(|text| text.len()).sum();
+        texts + size_of_val(&*self.named_credentials)
     }
 }
 
@@ -204,6 +222,9 @@ pub struct RequestFilter {
     pub id: Option<EdgeRequestId>,
     /// Only this user. The case of ASCII letters is ignored.
     pub user: Option<String>,
+    /// Only requests with the credential that has this public ID. Nodes of 0.7 ignore it.
+    #[serde(default)]
+    pub credential: Option<String>,
     /// Only this client.
     pub client: Option<IpAddr>,
     /// Only these statuses.
@@ -223,6 +244,7 @@ impl RequestFilter {
     #[must_use]
     pub fn matches(&self, entry: &LoggedRequest) -> bool {
         let has_user = |user: &String| entry.user.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(user));
+        let has_credential = |id: &String| entry.named_credentials.iter().any(|named| *named.id == **id);
         entry.at >= self.since
             && self.before.is_none_or(|before| entry.key() < before)
             && self.id.is_none_or(|id| entry.id == id)
@@ -233,6 +255,7 @@ impl RequestFilter {
                 .status
                 .is_none_or(|range| entry.status.is_some_and(|own| (range.0..=range.1).contains(&own)))
             && self.user.as_ref().is_none_or(has_user)
+            && self.credential.as_ref().is_none_or(has_credential)
             && self.resources.as_ref().is_none_or(|all| entry.resource.is_some_and(|id| all.contains(&id)))
     }
 }
@@ -240,6 +263,7 @@ impl RequestFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::request_log::CredentialKind;
 
     #[test]
     fn a_status_filter_is_a_status_or_a_class() {
@@ -258,11 +282,19 @@ mod tests {
             user: Some("ada@example.com".into()),
             status: Some(502),
             latency_us: Some(7),
+            named_credentials: [NamedCredential {
+                kind: CredentialKind::AccessToken,
+                id: "abc".into(),
+                name: None,
+            }]
+            .into(),
             ..LoggedRequest::new(id, Some(ResourceId(3)), Protocol::Http, [192, 0, 2, 1].into())
         };
         let all = RequestFilter::default;
         for (filter, expected) in [
             (all(), true),
+            (RequestFilter { credential: Some("abc".to_owned()), ..all() }, true),
+            (RequestFilter { credential: Some("ab".to_owned()), ..all() }, false),
             (RequestFilter { user: Some("Ada@example.com".to_owned()), ..all() }, true),
             (RequestFilter { user: Some("eve@example.com".to_owned()), id: Some(id), ..all() }, false),
             (RequestFilter { status: Some(StatusRange(500, 599)), latency_us: Some(7), ..all() }, true),

@@ -4,15 +4,13 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{LoggedRequest, Protocol, RequestOutcome};
-use crate::values::{EdgeRequestId, ResourceId, Timestamp};
+use super::{CredentialKind, LoggedRequest};
+use crate::values::{ResourceId, Timestamp};
 
 /// A longer pause ends a visit.
 const PAUSE_MAX: Duration = Duration::from_secs(30 * 60);
 /// Endings of files that browsers also fetch without a person.
 const ASSETS: [&str; 8] = ["ico", "css", "js", "map", "svg", "woff", "woff2", "webmanifest"];
-/// Marks a sign-in with OpenID Connect. Stored entries have no other field for this, so the text must not change.
-const OIDC_SIGN_IN_REASON: &str = "signed in with OpenID Connect";
 
 /// Who has sent a request, as far as the edge knows.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,26 +27,11 @@ impl LoggedRequest {
     /// Returns who has sent it.
     #[must_use]
     pub fn visitor(&self) -> Visitor {
+        let kinds = [CredentialKind::ShareLink, CredentialKind::AccessToken];
+        let key = self.named_credentials.iter().find(|named| kinds.contains(&named.kind));
         let known =
-            self.user.clone().map(Visitor::User).or_else(|| self.access_key.clone().map(Visitor::Key));
+            self.user.clone().map(Visitor::User).or_else(|| key.map(|key| Visitor::Key(key.id.clone())));
         known.unwrap_or(Visitor::Address(self.client))
-    }
-
-    /// Returns the entry for a sign-in with OpenID Connect. It tells who uses an application, even a public one.
-    #[must_use]
-    pub fn oidc_sign_in(id: EdgeRequestId, resource: ResourceId, email: &str, client: IpAddr) -> Self {
-        Self {
-            user: Some(email.into()),
-            outcome: RequestOutcome::Answered,
-            reason: Some(OIDC_SIGN_IN_REASON.into()),
-            ..Self::new(id, Some(resource), Protocol::Http, client.to_canonical())
-        }
-    }
-
-    /// Returns whether it is [such an entry](Self::oidc_sign_in). It is part of a visit, but not of the usage.
-    #[must_use]
-    pub fn is_oidc_sign_in(&self) -> bool {
-        self.outcome == RequestOutcome::Answered && self.reason.as_deref() == Some(OIDC_SIGN_IN_REASON)
     }
 
     /// Returns when it began.
@@ -131,6 +114,7 @@ impl Visits {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{model::request_log::Protocol, values::EdgeRequestId};
 
     #[test]
     fn a_sign_in_with_openid_connect_is_a_visit_of_its_user() {

@@ -106,6 +106,7 @@ impl Check<'_> {
         let Self { context, info, control, visitor, claims } = self;
         let gate = &*context.gate;
         let refuse = |refused, why| (Decision::Refused(refused), Reason::Because(why));
+        claims.log_verified(control, info.trace);
         // The limits come first, so that they also count requests that are refused, and protect the costly steps.
         if let Some((wait, why)) = self.count_request() {
             return refuse(Refused::too_many(wait), why);
@@ -117,6 +118,7 @@ impl Check<'_> {
 
         let now = now();
         let proof = Proof::latest(gate, claims, control, claims.visit(gate, visitor, now)).await;
+        claims.log_proved(&proof, info.trace);
         if let Some(user) = proof.logged_user(control) {
             info.trace.set_user(&user.email);
         }
@@ -285,7 +287,7 @@ impl Check<'_> {
             self.info.trace.set_user(name);
         }
         let credentials = LoggedCredentials::of(policy, facts, has_basic && facts.basic.is_none());
-        self.info.log_credentials(self.claims.mark_vpn(proof, credentials), self.claims.access_key(proof));
+        self.info.log_credentials(self.claims.mark_vpn(proof, credentials));
     }
 
     /// Returns the refusal that tells a visitor what is missing, and records a denial.

@@ -12,7 +12,10 @@ use pangolin_core::{
         is_cross_origin,
         vpn::{NetworkFacts, Sender},
     },
-    model::request_log::LoggedCredentials,
+    model::{
+        access::device_id,
+        request_log::{CredentialKind, LoggedCredentials},
+    },
 };
 
 use super::{
@@ -56,9 +59,9 @@ pub(crate) struct RequestInfo<'a> {
 }
 
 impl RequestInfo<'_> {
-    /// Records the input of the access check, and the ID of a share link or access token.
-    pub(super) fn log_credentials(&self, credentials: LoggedCredentials, key: Option<&str>) {
-        self.trace.set_credentials(if self.is_excused { credentials.excused() } else { credentials }, key);
+    /// Records the input of the access check.
+    pub(super) fn log_credentials(&self, credentials: LoggedCredentials) {
+        self.trace.set_credentials(if self.is_excused { credentials.excused() } else { credentials });
     }
 }
 
@@ -252,11 +255,32 @@ impl Claims {
         }
     }
 
-    /// Returns the ID of the request's share link or access token.
-    pub(super) fn access_key<'a>(&'a self, proof: &'a Proof) -> Option<&'a str> {
-        match &proof.visit {
-            Some(Visit::Link(id)) => Some(id),
-            _ => self.token.as_ref()?.0.as_deref(),
+    /// Records the credentials that the edge has verified without the gate. So even a request above a rate limit has them.
+    pub(super) fn log_verified(&self, control: &AccessControl, trace: &Trace) {
+        if let Some(Token(Some(id))) = &self.token {
+            trace.add_credential(CredentialKind::AccessToken, id, None);
+        }
+        if let Some(id) = control.link_in(self.path.path()) {
+            trace.add_credential(CredentialKind::ShareLink, id, None);
+        }
+        if let Some((chain, devices)) = self.chain.as_ref().zip(control.devices.as_ref()) {
+            // The handshake proves the key. Anyone can choose a subject, unless an authority has confirmed it.
+            let subject = chain.is_trusted(devices).then_some(chain.certificate.subject.as_str());
+            trace.add_credential(CredentialKind::Certificate, &device_id(&chain.certificate.key), subject);
+        }
+    }
+
+    /// Records the credentials that the gate has verified.
+    pub(super) fn log_proved(&self, proof: &Proof, trace: &Trace) {
+        let is_open = |state: &Option<SessionState>| matches!(state, Some(SessionState::Open(_)));
+        if let Some(Visit::Link(id)) = &proof.visit {
+            trace.add_credential(CredentialKind::ShareLink, id, None);
+        }
+        if let Some(token) = self.personal_token.as_ref().filter(|_| is_open(&proof.personal_token)) {
+            trace.add_credential(CredentialKind::PersonalToken, &token.id, None);
+        }
+        if let Some(id) = self.profile.as_ref().filter(|_| is_open(&proof.profile)) {
+            trace.add_credential(CredentialKind::VpnProfile, id, None);
         }
     }
 

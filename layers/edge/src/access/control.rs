@@ -20,7 +20,7 @@ use pangolin_core::{
 };
 
 use super::{client::BasicCredentials, device::DeviceControl};
-use crate::gate::{Gate, PlaceQuery, Visit};
+use crate::gate::{Gate, OWN_PATHS, PlaceQuery, Visit};
 
 /// Access settings, prepared for checks. Resources with equal settings share them.
 #[derive(Debug)]
@@ -109,6 +109,13 @@ impl AccessControl {
             token.is_some_and(|key| verify_slices_are_equal(&key.secret.0, &secret.0).is_ok())
         };
         Token(read_access_key(text).filter(is_correct).map(|(id, _)| id.to_owned()))
+    }
+
+    /// Returns the ID of the share link that a path opens, if its secret is correct.
+    pub(super) fn link_in<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let (id, secret) = read_access_key(path.strip_prefix(OWN_PATHS)?.strip_prefix("link/")?)?;
+        let link = self.planned.keys.get(id).filter(|key| key.kind == AccessKeyKind::Link)?;
+        verify_slices_are_equal(&link.secret.0, &secret.0).is_ok().then_some(id)
     }
 
     /// Checks an access token in the address. Only some can be used there, because addresses end up in logs and histories.

@@ -99,7 +99,7 @@ pub(crate) async fn admit(
         claims.token_in_basic = basic.is_some() && in_authorization.is_some();
         claims.personal_token = in_authorization.or(in_field);
         personal_token::remove_unused(&mut head);
-        info.log_credentials(claims.unchecked(basic.is_some()), None);
+        info.log_credentials(claims.unchecked(basic.is_some()));
         return AccessOutcome::Forward(Request::from_parts(head, body), claims, None);
     };
     let Ok(host) = info.host.name.parse::<HostName>() else {

@@ -173,8 +173,8 @@ impl PortClient {
         let own_name = port.in_network.map(|known| name_of(&port.host, *known.destination.to.ip()));
         let name = own_name.as_deref().unwrap_or(port.host.as_str());
         let trace = Box::new(Trace::of_port(context, port.route.resource, name, port.kind, peer.ip()));
-        if let Some(user) = state.as_ref().and_then(SessionState::user) {
-            trace.set_user(&user.email);
+        if let Some((vpn, state)) = vpn.zip(state.as_ref()) {
+            trace.set_profile(&vpn.profile, state);
         }
         match admission {
             Ok(permit) => Ok(Self {

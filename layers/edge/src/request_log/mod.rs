@@ -19,7 +19,10 @@ use pangolin_core::{
     ResourceId,
     access::bans::secret_of,
     model::{
-        request_log::{LoggedCredentials, LoggedRequest, MAINTENANCE_REASON, Protocol, RequestOutcome},
+        request_log::{
+            CredentialKind, LoggedCredentials, LoggedRequest, MAINTENANCE_REASON, NamedCredential, Protocol,
+            RequestOutcome,
+        },
         traffic::PortKind,
     },
     plan::RouteTarget,
@@ -29,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 pub(crate) use self::counted::CountedStream;
-use crate::{context::EdgeContext, counters::bump, dial::Via};
+use crate::{context::EdgeContext, counters::bump, dial::Via, gate::SessionState};
 
 /// Most entries that wait for the node: 1.6 s at 20,000 requests a second. Further ones are dropped and counted.
 const QUEUE_MAX: usize = 32_768;
@@ -166,11 +169,25 @@ impl Trace {
         self.change(|entry| entry.user = self.text(user));
     }
 
-    /// Records the input of the access check, and the ID of a share link or access token.
-    pub(crate) fn set_credentials(&self, credentials: LoggedCredentials, key: Option<&str>) {
-        self.change(|entry| {
-            (entry.credentials, entry.access_key) = (Some(credentials), key.and_then(|id| self.text(id)))
-        });
+    /// Records the input of the access check.
+    pub(crate) fn set_credentials(&self, credentials: LoggedCredentials) {
+        self.change(|entry| entry.credentials = Some(credentials));
+    }
+
+    /// Records the public ID of a credential whose secret the client has proved. The node adds the names that its state has.
+    pub(crate) fn add_credential(&self, kind: CredentialKind, id: &str, name: Option<&str>) {
+        if let Some(id) = self.text(id) {
+            let name = name.and_then(|name| self.text(name));
+            self.change(|entry| entry.add_credential(NamedCredential { kind, id, name }));
+        }
+    }
+
+    /// Records a device in the VPN, and its user.
+    pub(crate) fn set_profile(&self, id: &str, state: &SessionState) {
+        if let Some(user) = state.user() {
+            self.set_user(&user.email);
+            self.add_credential(CredentialKind::VpnProfile, id, None);
+        }
     }
 
     /// Returns the name of the secret for which the request has asked, if its response lets it count towards a ban.
@@ -329,6 +346,7 @@ mod tests {
         for is_logged in [true, false] {
             let trace = trace(&queue, is_logged);
             trace.set_user("ada");
+            trace.add_credential(CredentialKind::AccessToken, "id", Some("ci"));
             trace.refused("rule 10", Some(10));
             trace.failed("it broke");
             trace.responded(StatusCode::FORBIDDEN);
@@ -336,7 +354,7 @@ mod tests {
             let entry = queue.receive().await.remove(0).entry;
             assert_eq!((entry.outcome, entry.status), (RequestOutcome::Refused, Some(403)));
             assert_eq!(entry.reason.as_deref(), is_logged.then_some("rule 10"));
-            assert_eq!(entry.text_len(), if is_logged { 10 } else { 0 });
+            assert_eq!(entry.text_len(), if is_logged { 14 + size_of::<NamedCredential>() } else { 0 });
         }
     }
 }

@@ -22,6 +22,8 @@ query! {
         "id" id: Option<String>,
         /// Only requests of the user with this email address.
         "user" user: Option<String>,
+        /// Only requests with the share link, token, device or VPN profile that has this public ID.
+        "credential" credential: Option<String>,
         /// Only requests from this address.
         "client" client: Option<IpAddr>,
         /// Only this status, such as `404`, or this class, such as `5xx`.
@@ -38,7 +40,7 @@ query! {
         "limit" limit: Option<u64>,
         /// Return older requests: the value of `before` in the previous response.
         "before" before: Option<String>,
-        /// Return newer requests: the value of `after` in the previous response.
+        /// Return newer requests: the value of `after` in the previous response, or the `position` of a request.
         "after" after: Option<String>,
         /// With `after`: seconds to wait if there are no new requests, 0 to 5.
         "wait" wait: Option<u64>,

@@ -3,7 +3,7 @@
 use maud::{Html, html};
 use pangolin_core::ResourceId;
 use pangolin_wire::{
-    VisitorRequest,
+    VisitorRequest, csv,
     endpoints::{GetRequests, RequestsQuery},
 };
 
@@ -22,9 +22,7 @@ const PATH: &str = "/requests/export";
 const PAGE_ROWS: u64 = 1000;
 /// Most pages that one download reads.
 const PAGES_MAX: u64 = 20;
-/// Without it, Excel does not read the file as UTF-8.
-const BYTE_ORDER_MARK: &str = "\u{feff}";
-const HEADINGS: &str = "time,id,node,client,country,user,protocol,method,host,path,status,outcome,reason,duration_us,bytes_in,bytes_out,site";
+const HEADINGS: &str = "time,id,node,client,country,user,protocol,method,host,path,status,outcome,reason,duration_us,bytes_in,bytes_out,site,credential_ids,credentials";
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page(PATH, download);
@@ -42,7 +40,7 @@ pub(super) fn button(form: &str, resource: Option<ResourceId>) -> Html {
 async fn download(ctx: PageContext) -> Shown {
     let filters = Filters::of(&ctx, parsed(&ctx, "resource")?).await?;
     let mut query = RequestsQuery { limit: Some(PAGE_ROWS), ..filters.query.clone() };
-    let mut file = format!("{BYTE_ORDER_MARK}{HEADINGS}\r\n");
+    let mut file = csv::start(HEADINGS);
     let mut lacks_nodes = false;
     for _ in 0..PAGES_MAX {
         let page = ctx.get_with(GetRequests, query.clone()).await?;
@@ -90,37 +88,8 @@ fn line(request: &VisitorRequest) -> String {
         request.bytes_in.to_string(),
         request.bytes_out.to_string(),
         optional(&request.site),
+        request.credentials.iter().map(|credential| credential.id.as_str()).collect::<Vec<_>>().join(" "),
+        request.credentials.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
     ];
-    values.map(|value| cell(&value)).join(",") + "\r\n"
-}
-
-/// Quotes a value. Visitors choose much of the text, so nothing in it must start a formula, also if a spreadsheet splits the line at
-/// semicolons or tabs.
-fn cell(value: &str) -> String {
-    let mut text = String::from('"');
-    let mut can_start_cell = true;
-    for letter in value.chars().map(|letter| if letter.is_control() { ' ' } else { letter }) {
-        if can_start_cell && "=+-@＝＋－＠".contains(letter) {
-            text.push('\'');
-        }
-        if letter == '"' {
-            text.push('"');
-        }
-        text.push(letter);
-        can_start_cell = letter == ';' || can_start_cell && (letter == '"' || letter.is_whitespace());
-    }
-    text + "\""
-}
-
-#[test]
-fn no_value_becomes_a_formula() {
-    for (value, expected) in [
-        ("/a-b,c=d", r#""/a-b,c=d""#),
-        ("=1+1", r#""'=1+1""#),
-        ("\t@SUM(A1)", r#"" '@SUM(A1)""#),
-        ("/x;-2", r#""/x;'-2""#),
-        ("/x;\"+1\r\n", r#""/x;""'+1  ""#),
-    ] {
-        assert_eq!(cell(value), expected);
-    }
+    csv::line(&values)
 }

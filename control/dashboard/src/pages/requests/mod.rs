@@ -116,6 +116,7 @@ fn filters(ctx: &PageContext, resources: Html, resource: Option<ResourceId>) -> 
 
     let inputs = html! {
         (resources)
+        @if ctx.filter("credential").is_some() { (select(ctx, "Credential", "credential", &[("Any credential", "")])) }
         (select(ctx, "Status", "status", &STATUSES))
         (select(ctx, "Duration", "slower", &DURATIONS))
         (select(ctx, "Country", "country", &countries))
@@ -208,6 +209,7 @@ impl Filters {
         let query = RequestsQuery {
             resource,
             org: parsed(ctx, "org")?,
+            credential: ctx.filter("credential"),
             status,
             outcome,
             slower_than_ms: parsed(ctx, "slower")?,
@@ -242,7 +244,7 @@ fn later_start(date: Option<Moment>, age: Option<String>) -> Option<String> {
 }
 
 /// Returns the date in a field of the query, in the zone of the browser.
-fn start_of_day(ctx: &PageContext, name: &str) -> Result<Option<Moment>, Failure> {
+pub(super) fn start_of_day(ctx: &PageContext, name: &str) -> Result<Option<Moment>, Failure> {
     let parse = |day: String| {
         let start = local_time::parse(&format!("{day} 00:00"), pangolin_host::clock::now());
         start.ok_or_else(|| invalid(name, format!("invalid date {day:?}: write it like 2026-11-21")))
@@ -324,6 +326,9 @@ fn row(ctx: &PageContext, request: &VisitorRequest) -> [Html; 9] {
         html! { (bytes_text(request.bytes_out)) },
         html! {
             @if let Some(user) = &request.user { (user) .small { (request.client) } } @else { (request.client) }
+            @for credential in &request.credentials {
+                .small { a href=(text::address("/requests", &[("credential", &credential.id)])) { (credential.to_string()) } }
+            }
             @if let Some(code) = &request.country { .small { (countries::name(code)) } }
         },
         html! { time datetime=(at) title=(at) { @if !day.contains(':') { (day) " " } (local_time::format(request.at.0, "%T")) } },

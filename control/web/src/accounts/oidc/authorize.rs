@@ -273,6 +273,7 @@ impl AccountPages {
             (Step::SignIn, false) => go_to_sign_in(request, to, wanted),
             (Step::SecondFactor, false) => self.ask_second_factor(request, login, Some(&destination)),
             (Step::NoAccess, false) => {
+                self.log_no_access(&state, request, login, resource);
                 let page =
                     account::no_access(shown_to(PageReader::Stranger), email, SIGN_OUT, &sign_out_fields);
                 html(StatusCode::FORBIDDEN, page)
@@ -316,7 +317,7 @@ impl AccountPages {
         let Some(code) = keys.first().and_then(|key| code.write(key)) else {
             return unavailable();
         };
-        (self.oidc.record_visit)(resource, &login.user.email, request.peer);
+        self.log_oidc_sign_in(request, login, resource);
         to.respond(&[("code", &code)])
     }
 }

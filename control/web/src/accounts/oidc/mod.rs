@@ -18,13 +18,13 @@ mod sign_out;
 mod token;
 mod user_info;
 
-use std::{net::IpAddr, sync::Arc};
+use std::sync::Arc;
 
 pub(super) use authorize::Arrival;
 pub(super) use discovery::no_endpoint;
 use http::{HeaderValue, Response, StatusCode, header};
 use pangolin_core::{
-    Body, ClusterState, HostName, ResourceId, Revision, UserId,
+    Body, ClusterState, HostName, Revision, UserId,
     access::principal,
     model::access::{OIDC_PATH, OidcChange, oidc_issuer},
     values::{OidcSessionId, SessionId},
@@ -57,22 +57,18 @@ pub(super) const CONFIRM_LOGOUT: &str = "/oidc/logout/confirm";
 /// Stands for the digest of the browser cookie in a [`Destination`] that is a request for a code.
 const DESTINATION_MARK: &str = "oidc";
 
-/// Records that a user with this email address and client address has signed in to an application.
-pub type RecordVisit = Box<dyn Fn(ResourceId, &str, IpAddr) + Send + Sync>;
-
 /// What the endpoints keep in addition to the state.
 pub(super) struct OidcEndpoints {
     keys: DerivedKeys<MacKey>,
     rates: rate::WriteRates,
     contact: Arc<Contact>,
-    record_visit: RecordVisit,
 }
 
 impl OidcEndpoints {
-    pub(super) fn new(keys: Keys, contact: Arc<Contact>, record_visit: RecordVisit) -> Self {
+    pub(super) fn new(keys: Keys, contact: Arc<Contact>) -> Self {
         let keys =
             DerivedKeys::new(keys, "codes and tokens of OpenID Connect", |secret| Some(MacKey::new(secret)));
-        Self { keys, rates: rate::WriteRates::default(), contact, record_visit }
+        Self { keys, rates: rate::WriteRates::default(), contact }
     }
 }
 
