@@ -6,11 +6,14 @@ use http::Method;
 use pangolin_core::{
     Actor,
     model::{Key, Kind},
-    state::credential_list::RECENT_SIGN_IN,
+    state::{credential_list::RECENT_SIGN_IN, rights::Right},
 };
 use pangolin_wire::{
     Code, ObjectName,
-    endpoints::{Declaration, Endpoint as _, Parameter, Permission, PutApplication, PutPublication},
+    endpoints::{
+        ApplyQuery, Declaration, Endpoint as _, Parameter, Permission, PutApplication, PutManifest,
+        PutPublication, Query as _,
+    },
 };
 
 use crate::{Credentials, call::Call, failure::ApiFailure, routes::now};
@@ -32,7 +35,7 @@ pub(crate) fn check(call: &mut Call, declaration: &Declaration) -> Result<(), Ap
                 .hint("Add a passkey or an authenticator app on your account page, and sign in with it."),
         })?;
     }
-    if is_change || declaration.options.confidential_response {
+    if (is_change && !is_review_by_reader(call, declaration)) || declaration.options.confidential_response {
         call.principal.rights = take(&mut call.principal.rights).for_changes();
         check_rights(call, declaration).map_err(|_| {
             forbidden("read_only", "this request needs the right to administer, but you can only read")
@@ -47,6 +50,17 @@ pub(crate) fn check(call: &mut Call, declaration: &Declaration) -> Result<(), Ap
         return Err(needs_recent_sign_in("this request"));
     }
     Ok(())
+}
+
+/// Returns whether a request is the dry run of a manifest, by a caller who can only read its organisation.
+fn is_review_by_reader(call: &Call, declaration: &Declaration) -> bool {
+    if declaration.name != PutManifest::DECLARATION.name || call.request.revert_after.is_some() {
+        return false;
+    }
+    let can_only_read =
+        |PutManifest(org, _): PutManifest| call.principal.rights.within(Some(&org)) == Some(Right::Read);
+    PutManifest::parse(&call.parameters).is_ok_and(can_only_read)
+        && ApplyQuery::parse(&call.query_pairs()).is_ok_and(|query| query.dry_run == Some(true))
 }
 
 /// Returns whether the caller can give access: it has no session, or has signed in or proved its second factor recently.

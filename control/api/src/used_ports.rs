@@ -8,7 +8,7 @@ use pangolin_core::{
 };
 use pangolin_wire::Code;
 
-use crate::{call::Call, failure::ApiFailure};
+use crate::{call::Call, failure::ApiFailure, routes::manifest::stand_in};
 
 /// Most conflicts that an error lists.
 const LISTED_MAX: usize = 10;
@@ -33,6 +33,11 @@ impl Call {
         let ports = new_ports(before, after);
         if ports.is_empty() {
             return Ok(Vec::new());
+        }
+        // The check binds the ports for a moment, which a caller who can only read must not cause.
+        if stand_in::is_caller_of(self) {
+            let text = "without the right to administer, a dry run does not check whether another program uses the new ports";
+            return Ok(vec![text.to_owned()]);
         }
         let PortFindings { mut used, unchecked } = self.app.node.check_ports(ports, is_dry_run).await;
         used.sort();

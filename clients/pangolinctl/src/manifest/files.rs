@@ -133,7 +133,14 @@ impl Files {
         &mut self,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<(Slug, Slug), Failure> {
-        let Manifest { org, name, sources, .. } = Manifest::read(&self.document).map_err(|error| {
+        let Manifest { org, name, sources, .. } = self.check()?;
+        self.insert_secrets(sources, variable)?;
+        Ok((org, name))
+    }
+
+    /// Checks the structure of the document.
+    pub(super) fn check(&self) -> Result<Manifest, Failure> {
+        Manifest::read(&self.document).map_err(|error| {
             let first = match &error.kind {
                 ErrorKind::Duplicate(first) => {
                     self.position(first).map(|at| format!(" (the first is at {at})"))
@@ -141,7 +148,15 @@ impl Files {
                 _ => None,
             };
             self.error_at(&error.path, format!("{error}{}", first.unwrap_or_default()))
-        })?;
+        })
+    }
+
+    /// Reads the secrets from their sources, and inserts them into the document.
+    pub(super) fn insert_secrets(
+        &mut self,
+        sources: Vec<(String, Source)>,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<(), Failure> {
         let mut secrets = BTreeMap::new();
         let mut missing = Vec::new();
         for (path, source) in sources {
@@ -169,7 +184,7 @@ impl Files {
         if !secrets.is_empty() {
             insert(&mut self.document, "", &secrets);
         }
-        Ok((org, name))
+        Ok(())
     }
 
     /// Adds the position to an error of the API about a field.

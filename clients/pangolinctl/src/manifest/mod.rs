@@ -3,13 +3,14 @@
 mod files;
 mod imported;
 mod node;
+mod tag;
 
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use pangolin_core::{Slug, values::typed::short_name};
+use pangolin_core::{Slug, edit::manifest::Manifest, values::typed::short_name};
 use pangolin_wire::{
-    AppliedManifest, ClientResponse, ManifestAction, ManifestChange, ManifestField,
+    AppliedManifest, ClientResponse, ManifestAction, ManifestChange, ManifestField, UnmanagedEntry,
     endpoints::{
         ApplyQuery, DeleteManifest, DeleteManifestQuery, Endpoint as _, GetExport, GetManifest, PutManifest,
     },
@@ -35,6 +36,7 @@ pub(crate) struct Export {
   pangolinctl apply --file lab.yaml --dry-run             show what would change
   pangolinctl apply --file lab.yaml                       change it
   pangolinctl apply --file lab.yaml --revert-after 10m    revert it, unless you keep it in time
+  pangolinctl apply --file lab.yaml --prune               also remove what the file does not describe
 
 A manifest describes sites and applications in YAML. `pangolinctl export` prints one to start with.")]
 pub(crate) struct Apply {
@@ -44,9 +46,18 @@ pub(crate) struct Apply {
     /// Show the changes without making them
     #[arg(long)]
     dry_run: bool,
-    /// Exit with 4 if there are changes
+    /// In a dry run, neither read nor compare secrets, so that their variables and files can be missing
+    #[arg(long, requires = "dry_run")]
+    without_secrets: bool,
+    /// Exit with 4 if there are changes, or if anything is listed as unmanaged
     #[arg(long)]
     exit_code: bool,
+    /// Also list what the files don't describe: other applications, tokens, links, people in roles, and disabled objects
+    #[arg(long)]
+    show_unmanaged: bool,
+    /// Remove what --show-unmanaged lists, after a confirmation. Enables nothing, and spares what sites and other manifests own
+    #[arg(long)]
+    prune: bool,
     /// Add existing objects that belong to no manifest
     #[arg(long)]
     adopt: bool,
@@ -56,9 +67,16 @@ pub(crate) struct Apply {
     /// Allow deleting more than half of the objects of the manifest
     #[arg(long)]
     delete_many: bool,
-    /// Change nothing if the objects have changed since the dry run that printed this ETag
-    #[arg(long, value_name = "ETAG", value_parser = etag)]
+    /// Make only the changes of the dry run that printed this ETag. Fails if the files or the objects have changed since
+    #[arg(long, value_name = "ETAG", value_parser = tag::parse)]
     pub(crate) if_match: Option<String>,
+}
+
+impl Apply {
+    /// Returns the value for the header `If-Match`.
+    pub(crate) fn condition(&self) -> Option<String> {
+        self.if_match.as_deref().map(tag::for_node)
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -82,15 +100,6 @@ pub(crate) enum Verb {
     },
 }
 
-/// Parses an `ETag` with or without its quotes, which shells remove.
-fn etag(text: &str) -> Result<String, String> {
-    let tag = text.trim().trim_matches('"');
-    if tag.is_empty() || !tag.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err("use the ETag that `apply --dry-run` prints".to_owned());
-    }
-    Ok(format!("\"{tag}\""))
-}
-
 pub(crate) async fn export(session: &Session, args: Export) -> Result<(), Failure> {
     let org = names::the_org(session).await?;
     let path = match args.manifest {
@@ -107,24 +116,49 @@ pub(crate) async fn export(session: &Session, args: Export) -> Result<(), Failur
 
 pub(crate) async fn apply(session: &Session, args: Apply) -> Result<(), Failure> {
     let mut files = Files::read(&args.files)?;
-    let (org, name) = files.complete(|name| std::env::var(name).ok())?;
+    let Manifest { org, name, sources, .. } = files.check()?;
+    let suffix = tag::suffix(&sources);
+    if args.if_match.as_deref().is_some_and(|reviewed| tag::has_other_suffix(reviewed, &suffix)) {
+        let message = format!(
+            "the files of the manifest {name} have changed since the dry run: they read other variables or files"
+        );
+        let failure = Failure::new(message).code("precondition_failed");
+        return Err(failure.hint("Review the changes again, and use the new ETag."));
+    }
+    if !args.without_secrets {
+        files.insert_secrets(sources, |name| std::env::var(name).ok()).map_err(|failure| {
+            if args.dry_run { failure.hint("To review the rest, add --without-secrets.") } else { failure }
+        })?;
+    }
     if let Some(chosen) = session.org.as_ref().filter(|chosen| **chosen != org) {
         return Err(Failure::usage(format!(
             "the manifest is for org {org}, but --org or PANGOLIN_ORG is {chosen}"
         )));
     }
-    let [dry_run, adopt, take_over, delete_many] =
-        [args.dry_run, args.adopt, args.take_over, args.delete_many].map(|is_set| is_set.then_some(true));
-    let path = PutManifest(org, name).uri(&ApplyQuery { dry_run, adopt, take_over, delete_many });
-    let answer = session.put_within(&path, &files.document, APPLY_TIMEOUT).await;
-    let answer = answer.map_err(|failure| files.locate_failure(failure))?;
+    let flag = |is_set: bool| is_set.then_some(true);
+    let query = ApplyQuery {
+        dry_run: flag(args.dry_run),
+        adopt: flag(args.adopt),
+        take_over: flag(args.take_over),
+        delete_many: flag(args.delete_many),
+        show_unmanaged: flag(args.show_unmanaged),
+        prune: flag(args.prune),
+        without_secrets: flag(args.without_secrets),
+    };
+    let answer =
+        session.put_within(&PutManifest(org, name).uri(&query), &files.document, APPLY_TIMEOUT).await;
+    let mut answer = answer.map_err(|failure| files.locate_failure(failure))?;
+    let AppliedManifest { changed, etag, unmanaged, .. } = session.parse_exact(&answer)?;
+    if args.dry_run {
+        answer.data["etag"] = format!("\"{}{suffix}\"", etag.trim_matches('"')).into();
+    }
     show(session, &answer, args.dry_run)?;
-    let AppliedManifest { changed, .. } = session.parse_exact(&answer)?;
     if !changed && session.revert_after().is_some() {
         let text = "nothing has changed, so no deadline was set: for earlier ones, see `pangolinctl pending`";
         print::warning(text, session.is_json());
     }
-    if args.exit_code && changed { Err(Failure::changes()) } else { Ok(()) }
+    let differs = changed || unmanaged.is_some_and(|all| !all.is_empty());
+    if args.exit_code && differs { Err(Failure::changes()) } else { Ok(()) }
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
@@ -142,14 +176,19 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 }
 
 fn show(session: &Session, answer: &ClientResponse, with_tag: bool) -> Result<(), Failure> {
-    session.show(answer, |AppliedManifest { changed, etag, changes, previews }| {
+    session.show(answer, |AppliedManifest { changed, etag, changes, previews, unmanaged, .. }| {
         let mut lines: Vec<String> = changes.iter().flat_map(describe).collect();
+        let unmanaged = unmanaged.unwrap_or_default();
+        lines.extend(unmanaged.iter().map(describe_unmanaged));
         lines.extend(previews.iter().map(crate::history::preview_text));
         let count = |action| changes.iter().filter(|change| change.action == action).count();
         let [create, update, delete] =
             [ManifestAction::Create, ManifestAction::Update, ManifestAction::Delete].map(count);
         let counts = format!(" (create {create}, update {update}, delete {delete})");
-        lines.push(format!("{}{}", answer.message, if changes.is_empty() { "" } else { &counts }));
+        let counts = if changes.is_empty() { "" } else { &counts };
+        let rest =
+            if unmanaged.is_empty() { String::new() } else { format!("; {} unmanaged", unmanaged.len()) };
+        lines.push(format!("{}{counts}{rest}", answer.message));
         if changed && changes.is_empty() {
             lines.push(
                 "The first response was lost, with its changes and warnings: see `pangolinctl events`."
@@ -161,17 +200,25 @@ fn show(session: &Session, answer: &ClientResponse, with_tag: bool) -> Result<()
     })
 }
 
+fn describe_unmanaged(UnmanagedEntry { description, kept_because, .. }: &UnmanagedEntry) -> String {
+    let kept = kept_because.as_ref().map(|reason| format!(" (--prune keeps it: {reason})"));
+    format!("? {description}{}", kept.unwrap_or_default())
+}
+
 fn describe(change: &ManifestChange) -> impl Iterator<Item = String> {
     let sign = match change.action {
         ManifestAction::Create => '+',
         ManifestAction::Update => '~',
         ManifestAction::Delete => '-',
     };
-    let field = |ManifestField { field, before, after, set_by, set_at }: &ManifestField| {
+    let field = |ManifestField { field, before, after, is_entry, set_by, set_at }: &ManifestField| {
         let shown = |value: &str| if value.is_empty() { "(none)".to_owned() } else { value.to_owned() };
         let values = match change.action {
             _ if before.is_empty() && after.is_empty() => "changed".to_owned(),
             ManifestAction::Create => after.clone(),
+            _ if *is_entry && before.is_empty() => format!("+ {after}"),
+            _ if *is_entry && after.is_empty() => format!("- {before}"),
+            _ if *is_entry => format!("~ {after} (hidden value changed)"),
             _ => format!("{} -> {}", shown(before), shown(after)),
         };
         let history =

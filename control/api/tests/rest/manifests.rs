@@ -3,7 +3,7 @@
 use http::{Method, StatusCode, header};
 use serde_json::{Value, json};
 
-use crate::{Server, catalog::create_objects};
+use crate::{Server, callers::TestCaller, catalog::create_objects};
 
 const PATH: &str = "/org/lab/manifest/shop";
 
@@ -132,4 +132,147 @@ async fn an_export_has_the_choices_but_no_credential_and_changes_nothing() {
     let [was, is] =
         [&state, &after].map(|state| state.resource_spec(objects.resource.resource_id).expect("a resource"));
     assert_eq!((&is.request_headers, &is.ports), (&was.request_headers, &was.ports));
+}
+
+/// Returns a manifest with each kind of secret. All of them end with `digits`.
+fn with_secrets(digits: &str) -> Value {
+    let long = json!({ "value": format!("{}{digits}", "s".repeat(32)) });
+    let mut document = document(&json!({ "credentials": { "secret": long } }));
+    document["resources"] = json!({ "shop": {
+        "host": "shop.lab.example.org",
+        "access": {
+            "sign_in": { "members": true }, "pin": { "value": digits }, "password": long, "basic": { "hook": long },
+            "oidc": { "redirects": ["https://shop.lab.example.org/login"], "secret": long },
+        },
+        "request_headers": [{ "name": "X-Key", "value": long }, { "name": "X-Tenant", "value": digits }],
+        "response_headers": [{ "name": "X-Frame-Options", "value": "DENY" }, { "name": "X-Node", "value": { "value": digits } }],
+    }});
+    document
+}
+
+const RIGHT: &str = "739184620573";
+const WRONG: &str = "111111111111";
+
+/// Returns a cluster with that manifest, and a key that can only read its organisation.
+async fn start_with_secrets() -> (Server, TestCaller) {
+    let server = Server::start().await;
+    create_objects(&server, "lab").await;
+    server.ok(&format!("PUT {PATH}"), with_secrets(RIGHT)).await;
+    let reader = server.key(json!({ "scope": { "org": "lab" }, "readOnly": true })).await;
+    (server, reader)
+}
+
+fn on_condition(caller: &TestCaller, tag: &Value) -> TestCaller {
+    let mut caller = caller.clone();
+    caller.fields.push(("if-match", tag.as_str().expect("a tag").to_owned()));
+    caller
+}
+
+#[tokio::test]
+async fn a_reader_learns_nothing_from_a_guessed_secret() {
+    let (server, reader) = start_with_secrets().await;
+    let of_cluster = server.key(json!({ "scope": "cluster", "readOnly": true })).await;
+    let before = server.cluster.state();
+    let dry_run = format!("PUT {PATH}?dryRun=true");
+    let edits: [fn(&mut Value); 3] = [
+        |_| {},
+        |shop| shop["response_headers"][0]["value"] = "SAMEORIGIN".into(),
+        // The guess is now in a further entry, which the comparison of lists could match with the stored one.
+        |shop| {
+            let fields = shop["request_headers"].as_array_mut().expect("a list");
+            fields.insert(0, json!({ "name": "X-Tenant", "value": "true" }));
+        },
+    ];
+    for (position, edit) in edits.into_iter().enumerate() {
+        let mut results = Vec::new();
+        for (caller, guess) in [(&reader, RIGHT), (&reader, WRONG), (&of_cluster, RIGHT)] {
+            let mut document = with_secrets(guess);
+            edit(&mut document["resources"]["shop"]);
+            let response = caller.call(&server, &dry_run, document).await;
+            assert!(
+                response.status.is_success() && !response.body.to_string().contains(RIGHT),
+                "{}",
+                response.body
+            );
+            let data = &response.body["data"];
+            assert_eq!(data["changed"], position > 0, "{data}");
+            assert_eq!(data["uncompared"].as_array().map(Vec::len), Some(8), "{data}");
+            // The first digits of the tag follow from the text of the document alone, which contains one guess.
+            let tag = data["etag"].as_str().expect("a tag")[17..].to_owned();
+            results.push((data["changes"].clone(), response.body["warnings"].clone(), tag));
+        }
+        assert_eq!(results[0], results[1]);
+        assert_eq!(results[0].2, results[2].2, "the tag does not depend on the key");
+    }
+
+    // Anyone who knows all settings can compute the tag of the objects.
+    let read = server.send(Method::GET, PATH, "").await;
+    let objects = Value::from(read.headers[header::ETAG].to_str().expect("text"));
+    let refused = on_condition(&reader, &objects).call(&server, &dry_run, with_secrets(RIGHT)).await;
+    assert_eq!(refused.status, StatusCode::PRECONDITION_FAILED);
+    for path in [PATH, "/org/lab/export"] {
+        let export = reader.call(&server, &format!("GET {path}"), Value::Null).await;
+        let text = export.body["data"].to_string();
+        assert!(text.contains("DENY") && !text.contains(RIGHT), "{}", export.body);
+        assert!(!export.headers.contains_key(header::ETAG));
+    }
+    for query in ["", "?dryRun=false", "?withoutSecrets=true", "?prune=true"] {
+        let refused = reader.call(&server, &format!("PUT {PATH}{query}"), with_secrets(WRONG)).await;
+        assert_eq!(refused.body["reason"], "read_only", "{query}: {}", refused.body);
+    }
+    let other = reader.call(&server, "PUT /org/other/manifest/shop?dryRun=true", with_secrets(RIGHT)).await;
+    assert_eq!(other.status, StatusCode::FORBIDDEN);
+    assert_eq!(before.spec_changes(&server.cluster.state()).count(), 0);
+}
+
+#[tokio::test]
+async fn the_tag_of_a_dry_run_permits_only_its_changes() {
+    let (server, reader) = start_with_secrets().await;
+    let writer = server.key(json!({ "scope": { "org": "lab" } })).await.confirming_all();
+    let review = async |caller: &TestCaller, query: &str, document: &Value| {
+        caller.ok(&server, &format!("PUT {PATH}?dryRun=true{query}"), document.clone()).await["etag"].take()
+    };
+    let apply = async |tag: &Value, query: &str, document: &Value| {
+        let line = format!("PUT {PATH}{query}");
+        let response = on_condition(&writer, tag).call(&server, &line, document.clone()).await;
+        assert!(
+            [StatusCode::OK, StatusCode::PRECONDITION_FAILED].contains(&response.status),
+            "{}",
+            response.body
+        );
+        response.body["reason"].as_str().unwrap_or("applied").to_owned()
+    };
+    let mut wanted = with_secrets(RIGHT);
+    wanted["sites"]["b"] = json!({});
+    wanted["org_rules"] = json!([]);
+    let changed = |pointer: &str, value: Value| {
+        let mut document = wanted.clone();
+        *document.pointer_mut(pointer).expect("a field") = value;
+        document
+    };
+    let pin = "/resources/shop/access/pin";
+    let new_pin = changed(pin, json!({ "value": WRONG }));
+
+    let complete = review(&writer, "", &wanted).await;
+    assert_eq!(apply(&complete, "", &new_pin).await, "secrets_changed");
+    let tag = review(&reader, "&withoutSecrets=true", &changed(pin, json!({ "env": "PIN" }))).await;
+    assert_eq!(apply(&tag, "", &changed("/resources/shop/access", "public".into())).await, "files_changed");
+    assert_eq!(apply(&tag, "", &changed(pin, "stored".into())).await, "files_changed");
+    assert_eq!(apply(&tag, "?prune=true", &wanted).await, "plan_changed");
+    server.ok("POST /org/lab", json!({ "name": "Renamed" })).await;
+    assert_eq!(apply(&tag, "", &wanted).await, "plan_changed");
+
+    let tag = review(&reader, "", &wanted).await;
+    let mut by_hand = with_secrets(RIGHT);
+    by_hand["resources"]["shop"]["request_headers"][1]["value"] = WRONG.into();
+    server.ok(&format!("PUT {PATH}"), by_hand).await;
+    assert_eq!(apply(&tag, "", &wanted).await, "objects_changed");
+
+    let listed =
+        reader.ok(&server, &format!("PUT {PATH}?dryRun=true&showUnmanaged=true"), wanted.clone()).await;
+    assert_eq!(listed["unmanaged"][0]["name"], "app.lab.example.org", "{listed}");
+    assert_eq!(apply(&listed["etag"], "", &new_pin).await, "applied");
+    let tag = review(&reader, "&prune=true", &wanted).await;
+    assert_eq!(apply(&tag, "?prune=true", &wanted).await, "applied");
+    assert_eq!(server.cluster.state().resources().len(), 1);
 }

@@ -17,6 +17,7 @@ use crate::{
 #[must_use]
 pub fn manifest_of(spec: &Spec) -> Option<&Slug> {
     match spec {
+        Spec::Role(role) => role.manifest.as_ref(),
         Spec::Site(site) => site.manifest.as_ref(),
         Spec::Domain(domain) => domain.manifest.as_ref(),
         Spec::RecordSet(set) => set.manifest.as_ref(),
@@ -34,7 +35,7 @@ pub(super) struct Inventory<'a> {
     state: &'a ClusterState,
     /// The domains of all organisations.
     domains: BTreeMap<&'a str, &'a Domain>,
-    /// The domains, record sets, sites and resources of the organisation.
+    /// The roles, domains, record sets, sites and resources of the organisation.
     pub(super) objects: Vec<(&'a Key, &'a Spec)>,
 }
 
@@ -63,7 +64,10 @@ impl<'a> Inventory<'a> {
         let mut inventory = Self { state, domains, objects: Vec::new() };
         let is_own = |(key, spec): &(&Key, &Spec)| match key {
             Key::RecordSet(name, _) => inventory.domain_of(name.as_str()).is_some_and(|of| of.org == *org),
-            _ => matches!(key.kind(), Kind::Site | Kind::Domain | Kind::Resource) && spec.org() == Some(org),
+            _ => {
+                matches!(key.kind(), Kind::Role | Kind::Site | Kind::Domain | Kind::Resource)
+                    && spec.org() == Some(org)
+            }
         };
         inventory.objects = objects.filter(is_own).collect();
         inventory

@@ -17,6 +17,12 @@ query! {
         "takeOver" take_over: Option<bool>,
         /// Allow deleting more than half of the objects.
         "deleteMany" delete_many: Option<bool>,
+        /// Also return the applications, tokens, links and people in roles that the manifest does not describe.
+        "showUnmanaged" show_unmanaged: Option<bool>,
+        /// Remove them, after a confirmation. This enables nothing, and spares what sites and other manifests own.
+        "prune" prune: Option<bool>,
+        /// With `dryRun`: don't compare secrets. The document can then contain `{"env": NAME}` and `{"file": PATH}`.
+        "withoutSecrets" without_secrets: Option<bool>,
     }
 
     /// Selects an object.
@@ -38,18 +44,19 @@ query! {
 }
 
 endpoints! {
-    /// Export all domains, records, sites and resources of an organisation as one manifest.
+    /// Export all roles, domains, records, sites and resources of an organisation as one manifest.
     GetExport(org: Slug) = GET "/org/{orgId}/export"
-        { permission: Owner, response: 200 ManifestDocument, confidential_response: true }
+        { permission: Owner, response: 200 ManifestDocument }
     /// Export the smallest manifest with which one object can be created or changed.
     GetObjectExport(org: Slug) = GET "/org/{orgId}/export/object"
         { permission: Owner, query: ObjectExportQuery, response: 200 ObjectExport, confidential_response: true }
     /// Export the objects of a manifest.
     GetManifest(org: Slug, manifest: Slug) = GET "/org/{orgId}/manifest/{manifest}"
-        { permission: Owner, response: 200 ManifestDocument, confidential_response: true }
+        { permission: Owner, response: 200 ManifestDocument }
     /// Apply a manifest: make all of its changes, or none.
     ///
-    /// For administrators of the cluster, this also creates the organisation.
+    /// For administrators of the cluster, this also creates the organisation. For a dry run, the right to read is enough. Secrets
+    /// are then not compared.
     PutManifest(org: Slug, manifest: Slug) = PUT "/org/{orgId}/manifest/{manifest}" {
         permission: AnyKey, query: ApplyQuery, body: ManifestDocument, response: 200 AppliedManifest,
         body_max: MANIFEST_MAX, secret_body: true, recent_sign_in: true, has_deadline: true

@@ -1,22 +1,32 @@
 //! Manifests: export, apply and delete.
+//!
+//! A dry run and a request with `If-Match` also plan the document without its secrets. That plan is the same for every caller
+//! and on every node, so it yields the [`review_tag`]. A caller who can only read gets no other plan, and a [`stand_in`] has the
+//! rights that the preview of its changes needs.
 
 pub(crate) mod planning;
+mod review_tag;
+pub(crate) mod stand_in;
 
 use std::sync::Arc;
 
 use pangolin_core::{
     ClusterState, Decision, Slug,
     edit::{
-        manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, PlanOptions, PlannedChange},
+        manifest::{
+            self, Drift, ErrorKind, Manifest, ManifestError, ManifestPlan, PlanOptions, PlannedChange,
+        },
         openings::{Opening, OpeningKind},
         revert::deadline::{Edit, lasting_restrictions, permanent},
     },
     explain::why::Actors,
     model::{Batch, Kind, deadline::Deadline, record::Digest},
-    values::shortened,
+    state::rights::Right,
+    values::{listed, shortened},
 };
 use pangolin_wire::{
     AppliedManifest, Code, ManifestAction, ManifestChange, ManifestDocument, ManifestField, ObjectExport,
+    UnmanagedEntry,
     endpoints::{
         ApplyQuery, DeleteManifest, DeleteManifestQuery, GetExport, GetManifest, GetObjectExport,
         ObjectExportQuery, PutManifest,
@@ -24,11 +34,17 @@ use pangolin_wire::{
 };
 use serde_json::Value;
 
-use self::planning::Planner;
+use self::{
+    planning::{Options, Planned, Planner, Secrets, Unmanaged},
+    review_tag::{Mismatch, ReviewTag, TagBuilder},
+};
 use crate::{
     call::{Call, Freshness, catch_up},
     call_to::{CallTo, Reply},
-    deadlines::info::{can_change, with_keep_advice},
+    deadlines::{
+        info::{can_change, with_keep_advice},
+        prefix::no_deadline,
+    },
     failure::{ApiFailure, CHANGED},
     response::ApiResponse,
     route_table::Routes,
@@ -66,6 +82,10 @@ fn not_found(org: &Slug, name: &Slug) -> ApiFailure {
     ApiFailure::new(Code::NotFound, format!("org {org} has no manifest {name}"))
 }
 
+fn can_administer(call: &Call, org: &Slug) -> bool {
+    call.principal.rights.within(Some(org)) == Some(Right::Administer)
+}
+
 /// Returns the warnings for an export that differs from the current settings of an organisation.
 fn omitted_changes(call: &Call, state: &ClusterState, org: &Slug) -> Vec<String> {
     let concerns = |deadline: &&Deadline| {
@@ -90,10 +110,17 @@ fn document(
     name: Option<&Slug>,
 ) -> Result<ApiResponse<ManifestDocument>, ApiFailure> {
     let state = permanent(applied);
-    let exported = manifest::export(&state, org, name);
+    let mut exported = manifest::export(&state, org, name);
     let mut omissions = omitted_changes(call, applied, org);
     if !omissions.is_empty() && exported == manifest::export(applied, org, name) {
         omissions.clear();
+    }
+    if let Some(document) = exported.as_mut().filter(|_| !can_administer(call, org)) {
+        let has_changed = manifest::hide_header_values(document);
+        omissions.extend(
+            has_changed
+                .then(|| "not exported: the values of most headers, because you can only read".to_owned()),
+        );
     }
     let Some(Value::Object(document)) = exported else {
         let hint = omissions.into_iter().next();
@@ -133,32 +160,83 @@ async fn export_object(call: CallTo<GetObjectExport>) -> Reply<GetObjectExport> 
 async fn export(call: CallTo<GetManifest>) -> Reply<GetManifest> {
     let GetManifest(org, name) = call.path();
     let applied = call.app.cluster.state();
-    Ok(document(&call, &applied, &org, Some(&name))?.with_tag(manifest::tag(&applied, &org, &name)))
+    let response = document(&call, &applied, &org, Some(&name))?;
+    // The tag is a digest of all settings, with which a viewer could guess confidential ones.
+    Ok(if can_administer(&call, &org) {
+        response.with_tag(manifest::tag(&applied, &org, &name))
+    } else {
+        response
+    })
 }
 
 async fn apply(call: CallTo<PutManifest>) -> Reply<PutManifest> {
     let PutManifest(org, name) = call.path();
-    if !call.principal.is_administrator() {
+    if !call.principal.can_read_cluster() {
         call.view().org(&org)?;
     }
-    let ApplyQuery { dry_run, adopt, take_over, delete_many } = call.query()?;
-    let [is_dry_run, adopt, take_over, delete_many] =
-        [dry_run, adopt, take_over, delete_many].map(Option::unwrap_or_default);
-    let manifest = Manifest::read(&call.body()?.0.into())?;
-    for (field, written, expected) in [("org", &manifest.org, &org), ("manifest", &manifest.name, &name)] {
-        if written != expected {
-            let message = format!("the document has the {field} {written}, but the path has {expected}");
-            return Err(ApiFailure::invalid(message).field(field));
-        }
+    let query = call.query()?;
+    let options = options(&call, &query)?;
+    let is_dry_run = query.dry_run == Some(true);
+    let is_reader = !can_administer(&call, &org);
+    let compares_secrets = !is_reader && query.without_secrets != Some(true);
+    if !compares_secrets && !is_dry_run {
+        return Err(ApiFailure::invalid("only a dry run can omit the secrets").field("withoutSecrets"));
     }
-    let request = Request { call: &call, org, name, is_dry_run, done: "applied" };
+    let request = Request { call: &call, author: &call, org, name, is_dry_run, done: "applied" };
+    let mut document: Value = call.body()?.0.into();
+    let complete = compares_secrets.then(|| request.read(&document)).transpose()?;
     let state = request.base().await?;
     if request.is_repeated() {
         return request.commit(&state, Batch::default(), None, Vec::new()).await;
     }
-    let mut planner = Planner::new(&call, manifest, PlanOptions { adopt, take_over, delete_many });
-    let plan = planner.plan(&state).await?;
-    Box::pin(request.finish(&state, plan, Some(&|other, objects| planner.batch_for(other, objects)))).await
+    let Some(complete) = complete else {
+        let tag = TagBuilder::masking(&state, &mut document, false)?;
+        let masked = request.read(&document)?;
+        drop(document);
+        let stand_in = is_reader.then(|| stand_in::call(&call, &state, &request.org)).transpose()?;
+        let state = stand_in.as_ref().map_or(state, |author| author.state.clone());
+        let request = Request { author: stand_in.as_ref().unwrap_or(&call), ..request };
+        return Box::pin(request.review_without_secrets(&state, masked, options, tag)).await;
+    };
+    let mut review = None;
+    if is_dry_run || request.condition().is_some() {
+        review = Some((TagBuilder::masking(&state, &mut document, true)?, request.read(&document)?));
+    }
+    drop(document);
+    let mut planner = Planner::new(&call, complete, Secrets::Given, options);
+    let planned = planner.plan(&state).await?;
+    let mut tag = planned.plan.tag;
+    if let Some((builder, mut masked)) = review {
+        masked.keep_stored_secrets(&state);
+        let batch = Planner::new(&call, masked, Secrets::Masked, options).plan(&state).await?.plan.batch;
+        let reviewed = builder.finish(&manifest::tag(&state, &request.org, &request.name), &batch)?;
+        if !request.has_tag(&tag) {
+            request.check_review(&reviewed)?;
+        }
+        if is_dry_run {
+            tag = reviewed.digest();
+        }
+    }
+    Box::pin(request.finish(&state, planned, tag, Some(&|other, objects| planner.batch_for(other, objects))))
+        .await
+}
+
+fn options(call: &Call, query: &ApplyQuery) -> Result<Options, ApiFailure> {
+    let [adopt, take_over, delete_many, show_unmanaged, prune] =
+        [query.adopt, query.take_over, query.delete_many, query.show_unmanaged, query.prune]
+            .map(Option::unwrap_or_default);
+    // Revoked tokens and links can't return.
+    if prune && call.request.revert_after.is_some() {
+        return Err(no_deadline("the removal of unmanaged objects"));
+    }
+    let unmanaged = if prune {
+        Unmanaged::Prune
+    } else if show_unmanaged {
+        Unmanaged::Show
+    } else {
+        Unmanaged::Ignore
+    };
+    Ok(Options { plan: PlanOptions { adopt, take_over, delete_many }, unmanaged })
 }
 
 async fn delete(call: CallTo<DeleteManifest>) -> Reply<DeleteManifest> {
@@ -167,8 +245,8 @@ async fn delete(call: CallTo<DeleteManifest>) -> Reply<DeleteManifest> {
     let [is_dry_run, release] = [dry_run, release].map(Option::unwrap_or_default);
     // The permission of a repeated DELETE is not checked, but a dry run returns more than the first response.
     call.view().org(&org)?;
-    let request =
-        Request { call: &call, org, name, is_dry_run, done: if release { "released" } else { "deleted" } };
+    let done = if release { "released" } else { "deleted" };
+    let request = Request { call: &call, author: &call, org, name, is_dry_run, done };
     let state = request.base().await?;
     let Request { org, name, .. } = &request;
     if request.is_repeated() {
@@ -177,18 +255,26 @@ async fn delete(call: CallTo<DeleteManifest>) -> Reply<DeleteManifest> {
     let plan = if release {
         manifest::release(&state, org, name, &call.principal)?
     } else {
-        let options = PlanOptions { delete_many: true, ..PlanOptions::default() };
-        Planner::new(&call, Manifest::empty(org.clone(), name.clone()), options).plan(&state).await?
+        let plan = PlanOptions { delete_many: true, ..PlanOptions::default() };
+        let options = Options { plan, unmanaged: Unmanaged::Ignore };
+        let empty = Manifest::empty(org.clone(), name.clone());
+        Planner::new(&call, empty, Secrets::Given, options).plan(&state).await?.plan
     };
     if plan.changes.is_empty() {
         return Err(not_found(org, name));
     }
-    Box::pin(request.finish(&state, plan, None)).await
+    let tag = plan.tag;
+    if request.condition().is_some() && !request.has_tag(&tag) {
+        return Err(request.changed(Mismatch::Objects));
+    }
+    Box::pin(request.finish(&state, Planned { plan, unmanaged: None }, tag, None)).await
 }
 
 /// A request that changes a manifest.
 struct Request<'a> {
     call: &'a Call,
+    /// The caller for whom the changes are planned and judged: that of the request, or its [`stand_in`].
+    author: &'a Call,
     org: Slug,
     name: Slug,
     is_dry_run: bool,
@@ -197,6 +283,19 @@ struct Request<'a> {
 }
 
 impl Request<'_> {
+    fn read(&self, document: &Value) -> Result<Manifest, ApiFailure> {
+        let manifest = Manifest::read(document)?;
+        for (field, written, expected) in
+            [("org", &manifest.org, &self.org), ("manifest", &manifest.name, &self.name)]
+        {
+            if written != expected {
+                let message = format!("the document has the {field} {written}, but the path has {expected}");
+                return Err(ApiFailure::invalid(message).field(field));
+            }
+        }
+        Ok(manifest)
+    }
+
     /// Returns the state for the plan. Only a dry run can use an old one: otherwise, "no changes" might be wrong.
     async fn base(&self) -> Result<Arc<ClusterState>, ApiFailure> {
         let freshness = if self.is_dry_run { Freshness::Any } else { Freshness::Latest };
@@ -214,30 +313,103 @@ impl Request<'_> {
         Some(header.to_str().unwrap_or_default().trim()).filter(|tags| *tags != "*")
     }
 
-    fn changed(&self) -> ApiFailure {
-        let message = format!("objects of the manifest {} have changed since they were read", self.name);
-        ApiFailure::new(Code::PreconditionFailed, message)
-            .hint("Review the changes again, and use the new ETag.")
+    /// Returns whether `If-Match` has the tag of the objects, which permits any document.
+    fn has_tag(&self, objects: &Digest) -> bool {
+        let current = tags::text(objects);
+        self.condition().is_some_and(|tags| tags.split(',').any(|one| one.trim() == current))
     }
 
-    /// `edit` shows which restrictions of the manifest must outlast temporary changes.
+    /// Refuses a request whose `If-Match` is not from a dry run of the same changes.
+    fn check_review(&self, current: &ReviewTag) -> Result<(), ApiFailure> {
+        let mismatch = self.condition().and_then(|tags| current.mismatch(tags));
+        mismatch.map_or(Ok(()), |mismatch| Err(self.changed(mismatch)))
+    }
+
+    fn changed(&self, mismatch: Mismatch) -> ApiFailure {
+        let name = &self.name;
+        let (reason, message) = match mismatch {
+            Mismatch::Objects => (
+                "objects_changed",
+                format!("objects of the manifest {name} have changed since they were read"),
+            ),
+            Mismatch::Files => {
+                ("files_changed", format!("the files of the manifest {name} have changed since the dry run"))
+            }
+            Mismatch::Secrets => {
+                ("secrets_changed", format!("secrets of the manifest {name} have changed since the dry run"))
+            }
+            Mismatch::Plan => (
+                "plan_changed",
+                format!(
+                    "the manifest {name} would make other changes than in the dry run: the options, or other objects of the cluster, have changed"
+                ),
+            ),
+            Mismatch::Unknown => (
+                "tag_unknown",
+                format!(
+                    "objects of the manifest {name} have changed since they were read, or the ETag is for other files"
+                ),
+            ),
+        };
+        let failure = ApiFailure::new(Code::PreconditionFailed, message)
+            .hint("Review the changes again, and use the new ETag.");
+        ApiFailure { reason: Some(reason), ..failure }
+    }
+
+    /// Responds to a dry run that does not compare secrets. It never accepts the tag of the objects, because a caller could
+    /// compute that for a guessed secret.
+    async fn review_without_secrets(
+        &self,
+        state: &Arc<ClusterState>,
+        mut masked: Manifest,
+        options: Options,
+        tag: TagBuilder,
+    ) -> Result<ApiResponse<AppliedManifest>, ApiFailure> {
+        let uncompared = masked.keep_stored_secrets(state);
+        let mut planner = Planner::new(self.author, masked, Secrets::Masked, options);
+        let planned = planner.plan(state).await?;
+        let tag = tag.finish(&manifest::tag(state, &self.org, &self.name), &planned.plan.batch)?;
+        self.check_review(&tag)?;
+        let edit: Edit<'_> = &|other, objects| planner.batch_for(other, objects);
+        let response = self.finish(state, planned, tag.digest(), Some(edit)).await?;
+        let warning = listed(&uncompared)
+            .map(|paths| format!("secrets were not compared, so these might differ: {paths}"));
+        Ok(response
+            .map(|data| (AppliedManifest { uncompared, ..data }, Vec::new()))
+            .with_more_warnings(warning))
+    }
+
+    /// Makes or describes the changes of a plan. A response that changes nothing has `tag`. `edit` shows which restrictions of the
+    /// manifest must outlast temporary changes.
     async fn finish(
         &self,
         state: &Arc<ClusterState>,
+        Planned { plan, unmanaged }: Planned,
+        tag: Digest,
+        edit: Option<Edit<'_>>,
+    ) -> Result<ApiResponse<AppliedManifest>, ApiFailure> {
+        let unmanaged: Option<Vec<UnmanagedEntry>> =
+            unmanaged.map(|all| all.iter().map(unmanaged_entry).collect());
+        let response = self.finish_plan(state, plan, tag, edit).await?;
+        Ok(response.map(|data| (AppliedManifest { unmanaged, ..data }, Vec::new())))
+    }
+
+    async fn finish_plan(
+        &self,
+        state: &Arc<ClusterState>,
         plan: ManifestPlan,
+        tag: Digest,
         edit: Option<Edit<'_>>,
     ) -> Result<ApiResponse<AppliedManifest>, ApiFailure> {
         if self.is_dry_run && self.call.request.is_preview {
             return Err(no_preview("a dry run"));
         }
-        let ManifestPlan { batch, changes, warnings, tag, .. } = plan;
-        let current = tags::text(&tag);
-        if self.condition().is_some_and(|tags| tags.split(',').all(|one| one.trim() != current)) {
-            return Err(self.changed());
-        }
+        let ManifestPlan { batch, changes, warnings, harms, .. } = plan;
         if changes.is_empty() {
-            return self.finish_without_changes(state, batch, edit, tag).await;
+            let response = self.finish_without_changes(state, batch, edit, tag).await?;
+            return Ok(response.with_more_warnings(shortened(warnings)));
         }
+        harms.into_iter().for_each(|harm| self.call.add_harm(harm));
         let actors = Actors::of(state);
         let changes = changes.into_iter().map(|change| self.render(&actors, change)).collect();
         // A file names its new objects and targets. But it can be older than a restriction, and remove it unnoticed.
@@ -250,7 +422,7 @@ impl Request<'_> {
             return Ok(response
                 .with_more_warnings([self.call.take_warnings(is_named), shortened(warnings)].concat()));
         }
-        let after = self.call.dry_run(Change::Settings { state: state.clone(), batch, edit }).await?.state;
+        let after = self.author.dry_run(Change::Settings { state: state.clone(), batch, edit }).await?.state;
         let mut warnings = [self.call.take_warnings(is_named), shortened(warnings)].concat();
         let mut affected = state.resources_of(&self.org).filter(|resource| {
             let [old, new] = preview::change([&**state, &after], resource).settings;
@@ -305,7 +477,7 @@ impl Request<'_> {
         let change = Change::Settings { state: state.clone(), batch, edit };
         let changed = self.call.write_as(self.call.request_id(), change).await.map_err(|failure| {
             if failure.reason == Some(CHANGED) && self.condition().is_some() {
-                self.changed()
+                self.changed(Mismatch::Objects)
             } else {
                 failure
             }
@@ -326,12 +498,30 @@ impl Request<'_> {
         let fields = edits.into_iter().map(|(edit, decision)| {
             let (set_by, set_at) =
                 visible(decision).map(|last| (actors.text(&last.cause), last.at.into())).unzip();
-            ManifestField { field: edit.field, before: edit.before, after: edit.after, set_by, set_at }
+            let is_entry = edit.list().is_some();
+            let field = edit.list().unwrap_or(&edit.field).to_owned();
+            ManifestField { field, is_entry, before: edit.before, after: edit.after, set_by, set_at }
         });
         ManifestChange { action, kind: kind.as_str().to_owned(), name, fields: fields.collect() }
     }
 }
 
 fn applied(changed: bool, tag: Digest, changes: Vec<ManifestChange>) -> AppliedManifest {
-    AppliedManifest { changed, etag: tags::text(&tag), changes, previews: Vec::new() }
+    AppliedManifest {
+        changed,
+        etag: tags::text(&tag),
+        changes,
+        previews: Vec::new(),
+        unmanaged: None,
+        uncompared: Vec::new(),
+    }
+}
+
+fn unmanaged_entry(drift: &Drift) -> UnmanagedEntry {
+    UnmanagedEntry {
+        code: drift.code().to_owned(),
+        name: drift.name().to_owned(),
+        description: drift.to_string(),
+        kept_because: drift.kept.as_ref().map(ToString::to_string),
+    }
 }

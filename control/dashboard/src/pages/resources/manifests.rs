@@ -7,14 +7,14 @@ use maud::{Html, html};
 use pangolin_core::{Slug, edit::manifest::Manifest, values::sort};
 use pangolin_host::task;
 use pangolin_wire::{
-    AppliedManifest, Code, Failure, ManifestAction, ManifestChange, ManifestDocument,
+    AppliedManifest, Code, Failure, ManifestAction, ManifestChange, ManifestDocument, UnmanagedEntry,
     endpoints::{ApplyQuery, DeleteManifest, DeleteManifestQuery, GetExport, PutManifest},
     yaml,
 };
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::choices::own_orgs;
+use super::choices::readable_orgs;
 use crate::{
     api::{ApiCall, failure, invalid},
     components::{access_preview, crumbs, pager, search, search_in, section, table, title, with_code},
@@ -33,6 +33,11 @@ const OPTIONS: [(&str, &str, &str); 3] = [
     ("take-over", "needs_take_over", "Take over objects from other manifests"),
     ("delete-many", "needs_delete_many", "Allow deleting more than half of the objects"),
 ];
+/// The field and the label of each option about what the manifest does not describe.
+const DRIFT_OPTIONS: [(&str, &str); 2] = [
+    ("show-unmanaged", "Also list what the manifest does not describe"),
+    ("prune", "Remove other applications, tokens, links and people in roles"),
+];
 
 /// Lists the organisations. With `?org=`, returns the file of one.
 pub(super) async fn export(ctx: PageContext) -> Shown {
@@ -45,7 +50,7 @@ pub(super) async fn export(ctx: PageContext) -> Shown {
         let notes: String = reply.warnings().iter().flat_map(|warning| ["# ", warning, "\n"]).collect();
         return Err(PageError::download(&format!("{org}.yaml"), notes + &file));
     }
-    let (orgs, total) = search_in(&ctx, own_orgs(&ctx).await?, ToString::to_string);
+    let (orgs, total) = search_in(&ctx, readable_orgs(&ctx).await?, ToString::to_string);
     let rows = orgs.iter().map(|org| {
         [
             html! { (org) },
@@ -55,8 +60,8 @@ pub(super) async fn export(ctx: PageContext) -> Shown {
     });
     let main = html! {
         (crumbs(&[("Applications", "/resources")]))
-        (title("Export", "One file with the domains, DNS records, sites and applications of an organisation.", ""))
-        p.note { "The comments at the top of a file name what it leaves out, such as PINs, roles and the settings of the organisation. Files do contain the values of header fields, so check them before you share a file." }
+        (title("Export", "One file with the roles, domains, DNS records, sites and applications of an organisation.", ""))
+        p.note { "The comments at the top of a file name what it leaves out, such as PINs, accounts and the settings of the organisation. Files contain the values of some headers, so check them before you share a file." }
         .filters { @if total > orgs.len() || ctx.filter("q").is_some() { (search(&ctx, "Part of a name", &[], "")) } }
         (table("exports", ["Organisation", "Command", "File"], rows, "There is no organisation that you can export."))
         (pager(&ctx, total))
@@ -72,15 +77,17 @@ pub(super) fn form(has_plan: bool) -> Result<ChangeForm, Failure> {
         Field::area("text", "Manifest").placeholder("version: 1\nmanifest: home\norg: home\nresources:\n  …");
     let form = ChangeForm::new("Apply a file", &PutManifest(any.clone(), any))
         .below("Applications", "/resources")
-        .introduction(html! { p.soft { "A manifest describes domains, DNS records, sites and applications in YAML or JSON." } })
+        .introduction(html! { p.soft { "A manifest describes roles, domains, DNS records, sites and applications in YAML or JSON." } })
         .fields([text.hint("Write secrets as `stored` to keep them, or as `{value: SECRET}`.")])
         .fields((!has_plan).then(|| Field::file("file", "Or upload a file")))
         .fields(OPTIONS.map(|(name, _, label)| Field::check(name, label)))
+        .fields(DRIFT_OPTIONS.map(|(name, label)| Field::check(name, label)))
         .notice("Manifest applied")
         .action(plan_or_apply)
         .command(|command| {
             let command = command.run("apply").with("-f", "manifest.yaml");
-            OPTIONS.iter().fold(command, |command, (name, ..)| command.flag(&format!("--{name}"), name, true))
+            let names = OPTIONS.map(|(name, ..)| name).into_iter().chain(DRIFT_OPTIONS.map(|(name, _)| name));
+            names.fold(command, |command, name| command.flag(&format!("--{name}"), name, true))
         });
     Ok(match has_plan {
         true => form
@@ -134,7 +141,8 @@ async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
         .map_err(|error| failure(Code::Internal, error.to_string()))?
         .map_err(|reason| invalid(source, reason))?;
     let [adopt, take_over, delete_many] = OPTIONS.map(|(name, ..)| values[name].as_bool());
-    let query = ApplyQuery { dry_run: None, adopt, take_over, delete_many };
+    let [show_unmanaged, prune] = DRIFT_OPTIONS.map(|(name, _)| values[name].as_bool());
+    let query = ApplyQuery { adopt, take_over, delete_many, show_unmanaged, prune, ..ApplyQuery::default() };
     let dry_run = ApiCall::to(&endpoint, &ApplyQuery { dry_run: Some(true), ..query });
     let reply = ctx
         .call(ApiCall { body: document.clone().into_bytes(), ..dry_run })
@@ -146,7 +154,11 @@ async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
     let digest =
         BASE64_URL_SAFE_NO_PAD.encode(Sha256::new_with_prefix(planned).chain_update(&document).finalize());
     if plan.changed && ctx.query.get("plan") == digest {
-        let call = ApiCall { body: document.into_bytes(), ..ApiCall::to(&endpoint, &query) };
+        let call = ApiCall {
+            body: document.into_bytes(),
+            if_match: Some(plan.etag),
+            ..ApiCall::to(&endpoint, &query)
+        };
         submission.change::<serde::de::IgnoredAny>(call).await?;
         return Ok(Done::Back);
     }
@@ -155,9 +167,10 @@ async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
     let main = html! {
         (crumbs(&[("Applications", "/resources"), ("Apply a file", APPLY)]))
         (title(&heading, format!("{} Organisation: {org}.", counts(&plan.changes)), ""))
+        @if let Some(entries) = &plan.unmanaged { (unmanaged(entries)) }
+        @for warning in reply.warnings() { p.note.warn { (with_code(&text::sentence(&warning))) } }
         @if plan.changed {
             @if ctx.filter("plan").is_some() { p.note.warn role="alert" { "Nothing was changed, because the manifest or its objects have changed. Check the changes again." } }
-            @for warning in reply.warnings() { p.note.warn { (with_code(&text::sentence(&warning))) } }
             @for preview in &plan.previews { (access_preview(preview)) }
             (changes(&plan.changes))
             (section("Apply", "nothing was changed yet", form(true)?.show_filled(ctx, &text::address(APPLY, &[("plan", &digest)]), &values)))
@@ -235,6 +248,20 @@ fn counts(changes: &[ManifestChange]) -> String {
     }
 }
 
+fn unmanaged(entries: &[UnmanagedEntry]) -> Html {
+    let rows = entries.iter().take(CHANGES_SHOWN).map(|entry| {
+        let removal = entry
+            .kept_because
+            .as_ref()
+            .map_or_else(|| "possible".to_owned(), |reason| format!("no: {reason}"));
+        [html! { (entry.description) }, html! { (removal) }]
+    });
+    html! {
+        .section.thin { (table("unmanaged", ["Not in the manifest", "Removal"], rows, "Nothing remains that the manifest does not describe.")) }
+        @if entries.len() > CHANGES_SHOWN { p.soft { "And " (text::number(entries.len() - CHANGES_SHOWN)) " more." } }
+    }
+}
+
 fn changes(changes: &[ManifestChange]) -> Html {
     let mut sorted: Vec<&ManifestChange> = changes.iter().collect();
     sort::by_key(&mut sorted, |change| change.action != ManifestAction::Delete);
@@ -251,6 +278,9 @@ fn changes(changes: &[ManifestChange]) -> Html {
                 (field.field) ": "
                 @if field.before.is_empty() && field.after.is_empty() { "changed" }
                 @else if change.action == ManifestAction::Create { (value(&field.after)) }
+                @else if field.is_entry && field.before.is_empty() { "add " (value(&field.after)) }
+                @else if field.is_entry && field.after.is_empty() { "remove " (value(&field.before)) }
+                @else if field.is_entry { (value(&field.after)) " gets another hidden value" }
                 @else { (value(&field.before)) " → " (value(&field.after)) }
                 @if let Some(author) = &field.set_by { " " span.small { "last set by " (author) } }
             } } },
