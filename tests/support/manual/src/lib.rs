@@ -18,6 +18,7 @@ const FORWARDED: [(&str, &str); 6] = [
 
 /// Values for the placeholders that a parser would reject. Other placeholders stay as they are.
 const PLACEHOLDERS: &[(&str, &str)] = &[
+    ("$ETAG", "0a"),
     ("CLUSTER", "lab"),
     ("COMMAND", "status"),
     ("ETAG", "0a"),
