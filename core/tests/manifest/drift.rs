@@ -100,7 +100,7 @@ fn publish(state: &mut ClusterState, name: &str, port: u16, more: &Value) {
 }
 
 #[test]
-fn six_manual_changes_are_found_and_one_batch_removes_all_but_the_disabled_application() {
+fn six_manual_changes_are_found_and_one_batch_removes_those_that_the_files_decide() {
     let (mut state, written) = described();
     // These files use the role, but don't list its people.
     let written = merged(&written, &json!({ "roles": null }));
@@ -127,23 +127,19 @@ fn six_manual_changes_are_found_and_one_batch_removes_all_but_the_disabled_appli
     );
 
     let planned = removal(&state, &written);
-    assert_eq!(planned.harms.iter().map(|harm| harm.code).collect::<Vec<_>>(), [HarmCode::DeletedObjects; 4]);
+    assert_eq!(planned.harms.iter().map(|harm| harm.code).collect::<Vec<_>>(), [HarmCode::DeletedObjects; 3]);
     assert_eq!(
-        lines(&planned)[..3],
-        [
-            "~ role hr: people",
-            "~ resource wiki: access.sign_in.roles, access_tokens, share_links",
-            "- resource open"
-        ]
+        lines(&planned)[..2],
+        ["~ resource wiki: access.sign_in.roles, access_tokens, share_links", "- resource open"]
     );
     assert!(judge(&state, &planned.after).openings.is_empty());
     commit(&mut state, planned.batch).expect("accepted");
-    assert_eq!(codes(&found(&state, &written)), ["disabled"]);
+    assert_eq!(codes(&found(&state, &written)), ["role_member", "disabled"]);
     assert!(state.accesses().keys.is_empty());
-    assert_eq!(people(&state, "eng"), [SAM], "the files don't use this role");
+    assert_eq!(people(&state, "hr"), [SAM], "files without roles leave them alone");
     assert!(removal(&state, &written).changes.is_empty());
     let stated = merged(&written, &json!({ "resources": { "crm": { "enabled": false } } }));
-    assert_eq!(found(&state, &stated), []);
+    assert_eq!(codes(&found(&state, &stated)), ["role_member"]);
 }
 
 #[test]
