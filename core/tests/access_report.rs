@@ -26,7 +26,7 @@ use pangolin_core::{
     explain::access_report::{AccessGrant, AccessRecorder, ApplicationIdentity, GrantKind, GrantPeriod},
     model::{
         Batch, Key, Kind,
-        access::{AccessChange, AccessKey, AccessKeyKind},
+        access::{AccessChange, AccessKey, AccessKeyKind, Device, DeviceChange},
         record::{Digest, Resource},
     },
     samples,
@@ -642,4 +642,70 @@ fn a_report_agrees_with_the_access_check_at_every_moment() {
     ] {
         assert!(grants.contains(&kind), "no report has the grant {kind:?}");
     }
+}
+
+impl Trial {
+    fn update(&mut self, key: &Key, changes: &serde_json::Value) -> Timestamp {
+        self.commit("edit", &self.authors[0].clone(), self.lab.update(key, changes));
+        assert!(self.done.remove("edit"), "{changes} was refused");
+        self.lab.state.time()
+    }
+
+    /// Returns the periods of one kind, for the application that has the name `wiki` now.
+    fn periods(&self, kind: GrantKind) -> Vec<GrantPeriod> {
+        let now = &self.lab.state;
+        let application = ApplicationIdentity::of(now, wiki(now).expect("the application"));
+        let mut recorder = AccessRecorder::new(application, None, now.time(), true);
+        recorder.add(&self.first, None).expect("a short report");
+        for entry in &self.log {
+            recorder.add(&entry.state, Some(&entry.command)).expect("a short report");
+        }
+        recorder.finish().into_iter().filter(|period| period.grant.kind == kind).collect()
+    }
+}
+
+#[test]
+fn a_new_address_continues_the_period_of_its_person() {
+    let mut trial = Trial::new();
+    trial.update(&trial.lab.user("alice"), &json!({ "email": email("alicia") }));
+    let periods = trial.periods(GrantKind::Person);
+    let found: Vec<_> = periods.iter().map(|it| (it.grant.who.clone(), it.from, it.until)).collect();
+    assert_eq!(found, [(Some(email("alicia")), trial.first.time(), None)]);
+}
+
+#[test]
+fn a_device_that_is_enough_names_its_person_until_a_suspension() {
+    let mut trial = Trial::new();
+    let access = json!({ "public": true, "device": true, "pin": null, "signIn": null });
+    trial.update(&trial.lab.resource("wiki").expect("wiki"), &json!({ "access": access }));
+    let user = trial.lab.state.user_with_email(&email("bob")).expect("bob").id;
+    let device =
+        Device { user, name: "phone".to_owned(), created: trial.next_time(), until: trial.in_minutes(60) };
+    let added = DeviceChange::Added { key: Digest([1; 32]), device };
+    trial.apply("device", &trial.authors[1].clone(), vec![Body::Devices(Box::new(added))]);
+    let issued = trial.lab.state.time();
+    let suspended = trial.update(&trial.lab.user("bob"), &json!({ "suspended": true }));
+
+    let periods = trial.periods(GrantKind::Device);
+    let own = periods.iter().find(|it| it.grant.who == Some(email("bob"))).expect("the device");
+    assert_eq!((own.from, own.until), (issued, Some(suspended)));
+    assert_eq!(own.given.as_ref().map(|given| given.author.clone()), Some(email(ADMINISTRATOR)));
+}
+
+#[test]
+fn a_report_follows_a_name_that_has_moved_to_another_application() {
+    let mut trial = Trial::new();
+    let author = trial.authors[0].clone();
+    trial.commit(
+        "publication",
+        &author,
+        trial.lab.creation(Kind::Resource, &trial.lab.public_resource("next")),
+    );
+    trial.commit("deletion", &author, trial.lab.deletion(trial.lab.resource("wiki").expect("wiki")));
+    let deleted = trial.lab.state.time();
+    trial.update(&trial.lab.resource("next").expect("next"), &json!({ "fullDomain": full_name("wiki") }));
+
+    let ends: Vec<_> = trial.periods(GrantKind::Pin).iter().map(|it| (it.from, it.until)).collect();
+    assert_eq!(ends, [(trial.first.time(), Some(deleted))]);
+    assert_eq!(trial.periods(GrantKind::Public).first().map(|it| it.from), Some(deleted));
 }

@@ -17,7 +17,7 @@ pub enum GrantKind {
     Rule,
     /// A port needs no credential.
     Port,
-    /// A known device is enough.
+    /// A known device is enough. Further periods name each device of a person, and each authority of the organisation.
     Device,
     /// The person administers the cluster.
     Administrator,
@@ -45,6 +45,14 @@ pub enum GrantKind {
     Limit,
 }
 
+impl GrantKind {
+    /// Returns whether its holder, if it has one, is the latest address of an account.
+    #[must_use]
+    pub fn is_personal(self) -> bool {
+        matches!(self, Self::Administrator | Self::Role | Self::Member | Self::Person | Self::Device)
+    }
+}
+
 /// One way in.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AccessGrant {
@@ -52,7 +60,7 @@ pub struct AccessGrant {
     pub kind: GrantKind,
     /// The address of a person or a guest, the name of a Basic user, or networks. None: anyone who has what is necessary.
     pub who: Option<String>,
-    /// The ID of a role, a link or a token.
+    /// The ID of a role, a device, an authority, a link or a token.
     pub id: Option<String>,
     /// Their name, the text of a rule or a limit, or a port. Of an object with an ID, this is the latest name in the period.
     pub name: Option<String>,
@@ -95,11 +103,15 @@ impl From<AccessGrant> for HeldGrant {
 }
 
 impl HeldGrant {
-    /// Returns what stays equal for as long as a period lasts. An object with an ID can be renamed.
+    /// Returns what stays equal for as long as a period lasts. An object with an ID can be renamed, and a person can
+    /// get another address.
     pub(super) fn identity(&self) -> (AccessGrant, String) {
         let mut grant = self.grant.clone();
         if grant.id.is_some() {
             grant.name = None;
+        }
+        if grant.kind.is_personal() {
+            grant.who = None;
         }
         (grant, self.version.clone())
     }

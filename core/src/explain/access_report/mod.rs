@@ -17,11 +17,15 @@ pub use self::grant::{AccessGrant, Authorship, GrantKind, GrantPeriod};
 use self::{
     grant::HeldGrant,
     periods::{Periods, Source},
-    terms::{Audience, Terms, admitted_networks, key_grant},
+    terms::{Audience, Terms, admitted_networks, device_grant, key_grant},
 };
 use crate::{
     edit::revert::deadline::{closed_at, overdue},
-    model::{Actor, Command, Key, access::Grant, record::Resource},
+    model::{
+        Actor, Command, Key,
+        access::Grant,
+        record::{Digest, Resource},
+    },
     state::ClusterState,
     values::{HostName, ResourceId, Revision, Slug, Timestamp, UserId},
 };
@@ -53,12 +57,12 @@ impl ApplicationIdentity {
         Self { id: resource.id, host: resource.host.clone(), org, org_created_at }
     }
 
-    /// Returns the same resource, or else the one that had its name, because files and labels create a deleted one with a new ID.
+    /// Returns the resource that had its name, because that is what visitors opened. Otherwise, it might have had another name.
     #[must_use]
     pub fn find<'a>(&self, state: &'a ClusterState) -> Option<&'a Resource> {
-        let resource = state.resources().get(&self.id).or_else(|| state.resource_at(&self.host))?;
-        let org_created_at = state.orgs().get(&resource.org).map(|org| org.created_at);
-        (resource.org == self.org && org_created_at == self.org_created_at).then_some(resource)
+        let org_created_at = state.orgs().get(&self.org).map(|org| org.created_at);
+        let mut candidates = state.resource_at(&self.host).into_iter().chain(state.resources().get(&self.id));
+        candidates.find(|resource| resource.org == self.org && org_created_at == self.org_created_at)
     }
 }
 
@@ -93,6 +97,7 @@ pub struct AccessRecorder {
     served: ClusterState,
     audience: Option<Audience>,
     keys_of: Option<ResourceId>,
+    devices_of: Option<ResourceId>,
     periods: Periods,
 }
 
@@ -115,6 +120,7 @@ impl AccessRecorder {
             served: ClusterState::default(),
             audience: None,
             keys_of: None,
+            devices_of: None,
         }
     }
 
@@ -165,6 +171,7 @@ impl AccessRecorder {
         self.served = ClusterState::default();
         self.audience = None;
         self.keys_of = None;
+        self.devices_of = None;
     }
 
     /// Follows the deadlines that pass before the next command.
@@ -194,8 +201,11 @@ impl AccessRecorder {
         let mut grants = Vec::new();
         let mut has_other_audience = false;
         let former_keys = self.keys_of;
-        if is_replaced || resource.is_some_and(|resource| Terms::might_differ(&before, &after, resource)) {
-            let Terms { audience, keys_of, mut own } =
+        let had_devices = self.devices_of.is_some();
+        let has_other_terms =
+            is_replaced || resource.is_some_and(|resource| Terms::might_differ(&before, &after, resource));
+        if has_other_terms {
+            let Terms { audience, keys_of, devices_of, mut own } =
                 resource.map(|it| Terms::of(&after, it)).unwrap_or_default();
             if !self.names_administrators {
                 own.extend(audience.iter().map(|audience| HeldGrant::from(audience.administrators())));
@@ -204,6 +214,17 @@ impl AccessRecorder {
             has_other_audience = audience != self.audience;
             self.audience = audience;
             self.keys_of = keys_of;
+            self.devices_of = devices_of;
+        }
+        if had_devices || self.devices_of.is_some() {
+            for key in changed_devices(&before, &after, has_other_terms) {
+                let held = self.devices_of.and_then(|resource| device_grant(&after, resource, &key));
+                let user =
+                    after.devices().issued.get(&key).and_then(|device| after.users().get(&device.user));
+                let is_named = self.names_administrators
+                    || user.is_some_and(|user| user.is_known_to(Some(&self.application.org)));
+                grants.push((Source::Device(key), Vec::from_iter(held.filter(|_| is_named))));
+            }
         }
         let users = self.changed_users(&before, &after, has_other_audience);
         grants.extend(users.into_iter().map(|user| (Source::User(user), self.grants_of(&after, user))));
@@ -298,6 +319,24 @@ impl AccessRecorder {
         });
         changed.filter(|(_, key)| Some(key.resource) == former).map(|(id, _)| id.clone()).collect()
     }
+}
+
+/// Returns the keys of the devices that might have gained or lost access.
+fn changed_devices(before: &ClusterState, after: &ClusterState, is_every_one: bool) -> BTreeSet<Digest> {
+    let issued = &after.devices().issued;
+    if is_every_one || before.devices().revoked != after.devices().revoked {
+        return before.devices().issued.keys().chain(issued.keys()).copied().collect();
+    }
+    let changed = before.devices().issued.diff(issued).map(|item| match item {
+        DiffItem::Add(key, _) | DiffItem::Remove(key, _) | DiffItem::Update { new: (key, _), .. } => *key,
+    });
+    let mut keys: BTreeSet<Digest> = changed.collect();
+    for change in before.spec_changes(after) {
+        if let Key::User(user) = change.key {
+            keys.extend(after.authentication.devices_of(*user).map(|(key, _)| *key));
+        }
+    }
+    keys
 }
 
 /// Names the author of a command. `org` is the reader, unless that can read the whole cluster.

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::grant::{AccessGrant, Authorship, GrantKind, GrantPeriod, HeldGrant};
-use crate::values::{Timestamp, UserId, sort};
+use crate::{
+    model::record::Digest,
+    values::{Timestamp, UserId, sort},
+};
 
 /// The grants that change together, so that a change of one person costs nothing for the others.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,6 +15,7 @@ pub(super) enum Source {
     Admissions,
     User(UserId),
     Key(String),
+    Device(Digest),
 }
 
 #[derive(Debug)]

@@ -1,15 +1,18 @@
 //! The grants of a resource in one state. The [summary](AccessSummary) decides which kinds of credentials work.
 
+use sha2::{Digest as _, Sha256};
+
 use super::grant::{AccessGrant, GrantKind, HeldGrant};
 use crate::{
     access::{
         AccessPolicy,
+        device::{ClientCertificate, ClientDevice},
         summary::{AccessMethod, AccessSummary, Reach, SCOPES_MAX, WebAccess, Work},
     },
     model::{
         UsersSpec,
-        access::{AccessKey, AccessKeyKind, VpnAccess},
-        record::{Resource, User},
+        access::{AccessKey, AccessKeyKind, VpnAccess, device_id},
+        record::{Digest, Resource, User},
         rules::Action,
     },
     state::ClusterState,
@@ -29,6 +32,8 @@ pub(super) struct Terms {
     pub(super) audience: Option<Audience>,
     /// The resource, if its share links and access tokens work.
     pub(super) keys_of: Option<ResourceId>,
+    /// The resource, if a known device is enough to open it.
+    pub(super) devices_of: Option<ResourceId>,
     /// The grants that depend on no other object, and the limits.
     pub(super) own: Vec<HeldGrant>,
 }
@@ -58,6 +63,9 @@ impl Terms {
         Self {
             audience: listed.map(|listed| Audience { listed, is_only_for_tokens: !admits_people }),
             keys_of: (web.is_some() && !access.public).then_some(resource.id),
+            devices_of: web
+                .is_some_and(|web| web.methods.contains(&AccessMethod::Device))
+                .then_some(resource.id),
             own,
         }
     }
@@ -109,7 +117,15 @@ fn web_grants(
                     users.map(|(name, hash)| secret(AccessGrant::new(GrantKind::Basic).of(name), hash)),
                 );
             }
-            AccessMethod::Device => grants.push(AccessGrant::new(GrantKind::Device).into()),
+            AccessMethod::Device => {
+                let any = AccessGrant::new(GrantKind::Device);
+                let authorities =
+                    state.org_spec(&resource.org).into_iter().flat_map(|org| &org.device_authorities);
+                let ids =
+                    authorities.map(|certificate| device_id(&Digest(Sha256::digest(&certificate.0).into())));
+                grants.extend(ids.map(|id| HeldGrant::from(any.clone().with_id(id))));
+                grants.push(any.into());
+            }
             // These depend on other objects.
             AccessMethod::Account | AccessMethod::Profile | AccessMethod::Network | AccessMethod::Other => {}
         }
@@ -184,6 +200,18 @@ pub(super) fn key_grant(id: &str, key: &AccessKey) -> HeldGrant {
     let kind = if key.kind == AccessKeyKind::Link { GrantKind::Link } else { GrantKind::Token };
     let grant = AccessGrant::new(kind).with_id(id).named(&key.name);
     HeldGrant { expires: key.until, ..grant.into() }
+}
+
+/// Returns the grant of a device whose certificate the cluster has issued, if the edge accepts it.
+pub(super) fn device_grant(state: &ClusterState, resource: ResourceId, key: &Digest) -> Option<HeldGrant> {
+    let device = state.devices().issued.get(key)?;
+    let certificate =
+        ClientCertificate { key: *key, subject: String::new(), emails: Vec::new(), until: device.until };
+    let ClientDevice::Known { person, until } = state.client_device(resource, &certificate, false) else {
+        return None;
+    };
+    let grant = AccessGrant::new(GrantKind::Device).of(person?).with_id(device_id(key)).named(&device.name);
+    Some(HeldGrant { expires: Some(until), ..grant.into() })
 }
 
 pub(super) fn admitted_networks(state: &ClusterState, resource: &Resource, now: Timestamp) -> Vec<HeldGrant> {

@@ -61,6 +61,10 @@ impl AccessPeriod {
             GrantKind::Public => "public".to_owned(),
             GrantKind::Rule => format!("rule {name}"),
             GrantKind::Port => format!("port {name}"),
+            GrantKind::Device if self.who.is_some() => format!("device {name} ({id})"),
+            GrantKind::Device if self.id.is_some() => {
+                format!("certificate from the authority whose SHA-256 fingerprint starts with {id}")
+            }
             GrantKind::Device => "known device".to_owned(),
             GrantKind::Administrator => "administrator".to_owned(),
             GrantKind::Role => format!("role {name}"),
@@ -82,9 +86,7 @@ impl AccessPeriod {
     fn names(&self, email: &str) -> Option<bool> {
         let who = self.who.as_ref()?.to_lowercase();
         match self.grant {
-            GrantKind::Administrator | GrantKind::Role | GrantKind::Member | GrantKind::Person => {
-                Some(who == email)
-            }
+            kind if kind.is_personal() => Some(who == email),
             GrantKind::Guest => Some(includes_guest(std::iter::once(&who), email)),
             _ => None,
         }
