@@ -164,7 +164,7 @@ fn what_sites_other_manifests_and_providers_own_is_spared() {
     let expected = [
         KeptBecause::Site("a".to_owned()),
         KeptBecause::Manifest(slug("other")),
-        KeptBecause::Administrators,
+        KeptBecause::UndescribedRole,
     ];
     assert_eq!(reasons, expected.map(Some));
     let planned = removal(&state, &written);
@@ -209,4 +209,17 @@ fn a_batch_revokes_only_keys_of_its_resource_and_only_for_its_administrators() {
     assert!(remaining("wiki", rival).is_err());
     assert_eq!(remaining("crm", own.clone()), Ok(1));
     assert_eq!(remaining("wiki", own), Ok(0));
+}
+
+#[test]
+fn people_keep_a_role_that_the_files_only_use() {
+    let (mut state, written) = described();
+    create(&mut state, Kind::Role, &json!({ "orgId": "acme", "name": "eng" }));
+    assign(&mut state, SAM, &["eng"]);
+    let written = merged(&written, &wiki(json!({ "access": { "users": ["hr", "eng"] } })));
+    let reasons: Vec<_> = found(&state, &written).into_iter().map(|one| one.kept).collect();
+    assert_eq!(reasons, [Some(KeptBecause::UndescribedRole)]);
+    let planned = removal(&state, &written);
+    assert!(planned.harms.is_empty());
+    assert_eq!(people(&planned.after, "eng"), [SAM]);
 }

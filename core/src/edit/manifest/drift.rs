@@ -98,10 +98,8 @@ pub enum KeptBecause {
     Site(String),
     /// It belongs to this other manifest.
     Manifest(Slug),
-    /// The files have no field `roles`, so the roles are managed elsewhere. An undo would not return them.
-    RolesElsewhere,
-    /// The files use the role of the administrators, but don't list its people.
-    Administrators,
+    /// The files only use the role. Its people can need it elsewhere, and an undo would not return it.
+    UndescribedRole,
     /// Someone might have disabled it during an incident.
     Disabled,
 }
@@ -158,10 +156,7 @@ impl fmt::Display for KeptBecause {
         match self {
             Self::Site(site) => write!(f, "it belongs to the site {site}"),
             Self::Manifest(manifest) => write!(f, "it belongs to the manifest {manifest}"),
-            Self::RolesElsewhere => f.write_str("files without `roles` leave all roles as they are"),
-            Self::Administrators => {
-                f.write_str("administrators are only removed if `roles` describes their role")
-            }
+            Self::UndescribedRole => f.write_str("the files don't describe this role"),
             Self::Disabled => f.write_str("only `enabled: true` enables it"),
         }
     }
@@ -259,10 +254,7 @@ fn role_members(state: &ClusterState, manifest: &Manifest, described: &Described
         if is_of_other || (listed.is_none() && !used.contains(&role)) {
             continue;
         }
-        let kept = match manifest.roles {
-            None => Some(KeptBecause::RolesElsewhere),
-            Some(_) => (spec.administrators && listed.is_none()).then_some(KeptBecause::Administrators),
-        };
+        let kept = listed.is_none().then_some(KeptBecause::UndescribedRole);
         for (email, user) in people {
             if listed.is_none_or(|listed| !listed.contains(email)) {
                 let role_name = spec.name.clone();
