@@ -343,3 +343,27 @@ fn a_blueprint_has_no_roles() {
     let written = json!({ "roles": { "hr": { "people": [ADA] } } });
     assert!(blueprint::convert(&written, Defaults::default()).is_err());
 }
+
+#[test]
+fn a_file_admits_a_person_from_outside_only_if_the_resource_names_them_already() {
+    let (mut state, base) = company();
+    let key = key_of_org(&mut state);
+    let written = merged(&base, &wiki(json!({ "access": { "users": [JOE] } })));
+    let [of_cluster, of_org] =
+        [&operator(), &key].map(|caller| plan_as(&state, &written, caller, NONE).expect("a plan"));
+    assert_eq!(of_cluster.after.specs(), of_org.after.specs());
+    assert_eq!(admitted(&of_cluster.after), UsersSpec::default());
+    assert!(
+        of_cluster.warnings.iter().any(|text| text.contains("access set --user")),
+        "{:?}",
+        of_cluster.warnings
+    );
+
+    apply(&mut state, &written, NONE);
+    let resource = find(&state, Kind::Resource, "wiki");
+    let named = json!({ "access": { "signIn": { "users": [user(&state, JOE)] } } });
+    edit(&mut state, &resource, &named);
+    for caller in [&operator(), &key] {
+        assert!(plan_as(&state, &written, caller, NONE).expect("a plan").changes.is_empty());
+    }
+}

@@ -76,6 +76,8 @@ pub(super) struct Resolver<'a> {
 /// Most missing secrets, roles and users that one error names.
 const MISSING_MAX: usize = 50;
 
+const OUTSIDER_ADVICE: &str = "An administrator of the cluster can name a person from outside once, with `pangolinctl access set --user`";
+
 /// Returns the error about a setting of the object at `path`.
 pub(super) fn in_object(kind: Kind, path: &str, error: &InvalidSetting) -> ManifestError {
     let advice = if error.reason.ends_with("expected a string") { ": put it in quotes" } else { "" };
@@ -175,7 +177,7 @@ impl Resolver<'_> {
         let is_unknown = |name: &str| self.find(Kind::User, name, place).is_none();
         for name in names.extract_if(.., |name| name.as_str().is_some_and(is_unknown)) {
             skipped.borrow_mut().push(format!(
-                "{}: org {} has no user {:?}, so this person is skipped",
+                "{}: org {} has no user {:?}, so this person is skipped. {OUTSIDER_ADVICE}",
                 place.path,
                 self.org,
                 cut(name.as_str().unwrap_or_default(), 254)
@@ -189,8 +191,9 @@ impl Resolver<'_> {
         let known = match kind {
             Kind::User => {
                 let user = self.state.user_with_email(&wanted);
-                let user = user
-                    .filter(|user| user.memberships.contains_key(org) || self.principal.is_administrator());
+                // An old file must not admit a person who has left. The planner of blueprints has checked its people itself.
+                let is_checked = self.skipped.is_none() && self.principal.is_administrator();
+                let user = user.filter(|user| user.memberships.contains_key(org) || is_checked);
                 user.map(|user| user.id.0)
             }
             Kind::Role => self.ids.get(&(kind, name.to_owned())).copied(),
