@@ -243,6 +243,14 @@ async fn the_pipeline_of_the_manual_applies_what_was_reviewed_and_finds_manual_c
     let [show, apply, detect, remove] =
         ["Review the changes", "Apply what was reviewed", "Detect drift", "Remove drift"].map(commands);
 
+    let with_pin = |source: &str| COMPANY.replace("{env: GIT_PIN}", source);
+    commit(&with_pin("{value: '111111'}"));
+    review.expect(0, show, &["its ETag can't be applied"]);
+    for (source, reason) in [("{value: '222222'}", "has not compared"), ("{env: OTHER}", "other variables")] {
+        commit(&with_pin(source));
+        deploy.expect(1, apply, &[reason]);
+    }
+
     let addresses: String = (0..9).map(|last| format!("192.0.2.{last}/32, ")).collect();
     let wanted =
         COMPANY.replace("192.0.2.0/32", &format!("{addresses}203.0.113.0/24")).replace("DENY", "ALLOWALL");

@@ -24,6 +24,10 @@ use crate::{confirm::Confirmation, failure::Failure, names, print, session::Sess
 /// Time for one attempt to apply a manifest. The node hashes each of its PINs and passwords.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
+const UNCOVERED_LITERAL: &str = "the files contain a secret as {value: …}, which the dry run has not compared, so its ETag can't be applied";
+const LITERAL_ADVICE: &str =
+    "Use {env: NAME} or {file: PATH}, or a plain text for a header, and review the changes again.";
+
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// Only the objects of this manifest [default: all objects of the organisation]
@@ -125,6 +129,12 @@ pub(crate) async fn apply(session: &Session, args: Apply) -> Result<(), Failure>
         let failure = Failure::new(message).code("precondition_failed");
         return Err(failure.hint("Review the changes again, and use the new ETag."));
     }
+    let has_literal = tag::has_literal(&files.document);
+    if has_literal && args.if_match.as_deref().is_some_and(tag::omits_secrets) {
+        return Err(Failure::new(UNCOVERED_LITERAL.to_owned())
+            .code("precondition_failed")
+            .hint(LITERAL_ADVICE));
+    }
     if !args.without_secrets {
         files.insert_secrets(sources, |name| std::env::var(name).ok()).map_err(|failure| {
             if args.dry_run { failure.hint("To review the rest, add --without-secrets.") } else { failure }
@@ -153,6 +163,9 @@ pub(crate) async fn apply(session: &Session, args: Apply) -> Result<(), Failure>
         answer.data["etag"] = format!("\"{}{suffix}\"", etag.trim_matches('"')).into();
     }
     show(session, &answer, args.dry_run)?;
+    if args.dry_run && has_literal && tag::omits_secrets(etag.trim_matches('"')) {
+        print::warning(&format!("{UNCOVERED_LITERAL}. {LITERAL_ADVICE}"), session.is_json());
+    }
     if !changed && session.revert_after().is_some() {
         let text = "nothing has changed, so no deadline was set: for earlier ones, see `pangolinctl pending`";
         print::warning(text, session.is_json());

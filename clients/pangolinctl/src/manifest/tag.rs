@@ -2,12 +2,18 @@
 //!
 //! The node receives the values of secrets, but not the names of their variables and files. A later commit could make a
 //! reviewed header read another variable, so a digest of these names follows the tag of the node.
+//!
+//! The digest has no key, and tags appear in logs, so it must not cover a secret that a file contains as `{value: …}`. Such files
+//! need a review that has compared the secrets.
 
 use aws_lc_rs::digest::{Context, SHA256};
-use pangolin_core::edit::manifest::Source;
+use pangolin_core::{edit::manifest::Source, model::STORED};
+use serde_json::Value;
 
 /// Hexadecimal digits in the tag of a node.
 const NODE_DIGITS: usize = 64;
+/// The end of the tag of a node if the dry run has not compared secrets.
+const NOT_COMPARED: &str = "0000000000000000";
 /// Bytes of the digest of the sources. It has no key, so it must be too long for a search for two equal ones.
 const SUFFIX_BYTES: usize = 16;
 
@@ -25,11 +31,8 @@ pub(super) fn for_node(tag: &str) -> String {
     format!("\"{}\"", tag.get(..NODE_DIGITS).unwrap_or(tag))
 }
 
-/// Returns the digits that follow the tag of the node. There are none without sources.
+/// Returns the digits that follow the tag of the node. Files without sources have them, too, so that none can be added.
 pub(super) fn suffix(sources: &[(String, Source)]) -> String {
-    if sources.is_empty() {
-        return String::new();
-    }
     let mut digest = Context::new(&SHA256);
     for (path, source) in sources {
         let (kind, name) = match source {
@@ -44,6 +47,43 @@ pub(super) fn suffix(sources: &[(String, Source)]) -> String {
 /// Returns whether a parsed tag is for other sources. One without a suffix can come from the API, which knows none.
 pub(super) fn has_other_suffix(tag: &str, suffix: &str) -> bool {
     tag.get(NODE_DIGITS..).is_some_and(|reviewed| !reviewed.is_empty() && reviewed != suffix)
+}
+
+/// Returns whether a tag without quotes is from a dry run that has not compared secrets.
+pub(super) fn omits_secrets(tag: &str) -> bool {
+    tag.get(..NODE_DIGITS).is_some_and(|digits| digits.ends_with(NOT_COMPARED))
+}
+
+/// Returns whether a document contains a secret as `{value: …}`.
+pub(super) fn has_literal(value: &Value) -> bool {
+    match value {
+        Value::Object(fields) => {
+            let is_literal = fields.len() == 1 && value["value"].as_str().is_some_and(|text| text != STORED);
+            is_literal || fields.values().any(has_literal)
+        }
+        Value::Array(items) => items.iter().any(has_literal),
+        _ => false,
+    }
+}
+
+#[test]
+fn a_tag_for_files_without_sources_accepts_none() {
+    let tag = "0a".repeat(32) + &suffix(&[]);
+    assert!(!has_other_suffix(&tag, &suffix(&[])));
+    assert!(has_other_suffix(&tag, &suffix(&[("pin".to_owned(), Source::Env("KEY".to_owned()))])));
+}
+
+#[test]
+fn a_literal_secret_needs_a_review_that_has_compared_it() {
+    use serde_json::json;
+    let with = |value: Value| json!({ "response_headers": [{ "name": "Vary", "value": value }] });
+    let compared = "0a".repeat(32);
+    let uncompared = "0a".repeat(24) + NOT_COMPARED + &suffix(&[]);
+    assert!(omits_secrets(&uncompared) && !omits_secrets(&compared));
+    assert!(has_literal(&with(json!({ "value": "*" }))));
+    for covered in [json!("*"), json!({ "env": "VARY" })] {
+        assert!(!has_literal(&with(covered)));
+    }
 }
 
 #[test]

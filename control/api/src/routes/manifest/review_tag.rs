@@ -16,7 +16,7 @@ use crate::failure::ApiFailure;
 
 /// Bytes of each digest. Without the key, a caller needs a request for each attempt to find two equal ones.
 const PART_BYTES: usize = 8;
-/// The digest of the secrets if the dry run has not compared them.
+/// The digest of the secrets if the dry run has not compared them. `pangolinctl` recognises it at the end of a tag.
 const NOT_COMPARED: Part = [0; PART_BYTES];
 
 type Part = [u8; PART_BYTES];
