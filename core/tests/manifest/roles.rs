@@ -367,3 +367,20 @@ fn a_file_admits_a_person_from_outside_only_if_the_resource_names_them_already()
         assert!(plan_as(&state, &written, caller, NONE).expect("a plan").changes.is_empty());
     }
 }
+
+#[test]
+fn people_have_limits_and_each_role_gets_one_warning() {
+    let (state, base) = company();
+    let with = |roles: usize, people: usize| {
+        let people: Vec<String> = (0..people).map(|number| format!("p{number}@example.com")).collect();
+        let roles = (0..roles).map(|number| (format!("r{number}"), json!({ "people": people })));
+        merged(&base, &json!({ "roles": Value::Object(roles.collect()) }))
+    };
+    let warnings = plan(&state, &with(5, 20_000), NONE).expect("a plan").warnings;
+    assert_eq!(warnings.len(), 5);
+    assert!(warnings.iter().all(|text| text.len() < 1000 && text.contains("and 19980 more")), "{warnings:?}");
+    for (document, path) in [(with(1, 20_001), "roles.r0.people"), (with(6, 17_000), "roles.r5.people")] {
+        let error = plan(&state, &document, NONE).err().expect("refused");
+        assert!(error.path == path && error.reason.contains("too many people"), "{error}");
+    }
+}

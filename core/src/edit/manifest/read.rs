@@ -31,6 +31,11 @@ pub const OBJECTS_MAX: usize = 20_000;
 /// Most entries of one setting that are copied. Each setting has a lower limit, which the plan checks.
 const ENTRIES_MAX: usize = 5000;
 
+/// Most people of one role.
+const ROLE_PEOPLE_MAX: usize = 20_000;
+/// Most people of all roles together. A person counts once for each role.
+const PEOPLE_MAX: usize = 100_000;
+
 /// A document with a valid structure. It contains secrets, so it can't be printed.
 pub struct Manifest {
     /// Its name.
@@ -236,6 +241,7 @@ fn record_name(name: &str, domain: &HostName) -> std::result::Result<DnsName, St
 struct Reader {
     sources: Vec<(String, Source)>,
     objects: usize,
+    people: usize,
     /// The path of each record set.
     records: BTreeMap<(DnsName, RecordKind), String>,
 }
@@ -271,8 +277,16 @@ impl Reader {
 
     fn role(&mut self, name: String, fields: &Fields, path: &str) -> Result<RoleEntry> {
         let entry = self.entry(Kind::Role, fields, path, &["renamed_from", "people"])?;
+        let listed = list(fields, path, "people")?;
+        self.people += listed.len();
+        if listed.len() > ROLE_PEOPLE_MAX || self.people > PEOPLE_MAX {
+            let reason = format!(
+                "too many people: the limit is {ROLE_PEOPLE_MAX} for a role, and {PEOPLE_MAX} for all roles of a manifest"
+            );
+            return Err(invalid(&join(path, "people"), reason));
+        }
         let mut people = BTreeSet::new();
-        for (path, person) in list(fields, path, "people")? {
+        for (path, person) in listed {
             let email = person.as_str().filter(|email| email.contains('@'));
             let email = email.ok_or_else(|| invalid(&path, "expected only the email address of a member"))?;
             people.insert(email.trim().to_lowercase());

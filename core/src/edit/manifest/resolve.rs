@@ -17,7 +17,7 @@ use crate::{
         record::{RecordData, RecordKind},
     },
     state::ClusterState,
-    values::{HostName, InvalidValue, Slug, cut},
+    values::{HostName, InvalidValue, Slug, cut, listed},
 };
 
 /// Kinds of secrets. Each has its own rules.
@@ -77,6 +77,16 @@ pub(super) struct Resolver<'a> {
 const MISSING_MAX: usize = 50;
 
 const OUTSIDER_ADVICE: &str = "An administrator of the cluster can name a person from outside once, with `pangolinctl access set --user`";
+
+/// Longest address in a warning, in bytes. This is the limit for email addresses.
+const ADDRESS_MAX: usize = 254;
+
+/// Returns the end of the one warning about the skipped addresses of a list. It names only the first ones.
+pub(super) fn describe_skipped(addresses: &[&str]) -> Option<String> {
+    let names = listed(addresses.iter().map(|address| format!("{:?}", cut(address, ADDRESS_MAX))))?;
+    let subject = if addresses.len() == 1 { "this person is" } else { "these people are" };
+    Some(format!("{names}, so {subject} skipped"))
+}
 
 /// Returns the error about a setting of the object at `path`.
 pub(super) fn in_object(kind: Kind, path: &str, error: &InvalidSetting) -> ManifestError {
@@ -175,13 +185,13 @@ impl Resolver<'_> {
     fn skip_unknown_users(&self, names: &mut Vec<Value>, place: Place<'_>) {
         let Some(skipped) = &self.skipped else { return };
         let is_unknown = |name: &str| self.find(Kind::User, name, place).is_none();
-        for name in names.extract_if(.., |name| name.as_str().is_some_and(is_unknown)) {
-            skipped.borrow_mut().push(format!(
-                "{}: org {} has no user {:?}, so this person is skipped. {OUTSIDER_ADVICE}",
-                place.path,
-                self.org,
-                cut(name.as_str().unwrap_or_default(), 254)
-            ));
+        let unknown: Vec<Value> =
+            names.extract_if(.., |name| name.as_str().is_some_and(is_unknown)).collect();
+        let unknown: Vec<&str> = unknown.iter().filter_map(Value::as_str).collect();
+        if let Some(people) = describe_skipped(&unknown) {
+            skipped
+                .borrow_mut()
+                .push(format!("{}: org {} has no user {people}. {OUTSIDER_ADVICE}", place.path, self.org));
         }
     }
 

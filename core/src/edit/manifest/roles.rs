@@ -15,7 +15,7 @@ use super::{
     invalid, join,
     plan::{Names, Planner, released},
     read::RoleEntry,
-    resolve::shown_name,
+    resolve::{describe_skipped, shown_name},
 };
 use crate::{
     access::principal::Principal,
@@ -29,11 +29,8 @@ use crate::{
         legacy::apply::ADMINISTRATORS,
         rights::{Right, Rights},
     },
-    values::{RoleId, Slug, UserId, cut, listed},
+    values::{RoleId, Slug, UserId, listed},
 };
-
-/// Longest address in a warning, in bytes. This is the limit for email addresses.
-const ADDRESS_MAX: usize = 254;
 
 /// The roles of each user.
 type Assignments = BTreeMap<UserId, BTreeSet<RoleId>>;
@@ -161,15 +158,16 @@ impl Planner<'_> {
         }
         let org = &manifest.org;
         let mut members = Vec::new();
+        let mut unknown = Vec::new();
         for email in &role.people {
             match self.state.user_with_email(email).filter(|user| user.memberships.contains_key(org)) {
                 Some(user) => members.push(user.id),
-                None => self.warnings.push(format!(
-                    "{}: org {org} has no member {:?}, so this person is skipped",
-                    join(&role.entry.path, "people"),
-                    cut(email, ADDRESS_MAX)
-                )),
+                None => unknown.push(email.as_str()),
             }
+        }
+        if let Some(people) = describe_skipped(&unknown) {
+            let path = join(&role.entry.path, "people");
+            self.warnings.push(format!("{path}: org {org} has no member {people}"));
         }
         members
     }
