@@ -34,6 +34,18 @@ async fn postgres_has_the_message_and_all_changes_of_a_large_command() {
     assert!(event.changes.len() > WHOLE_CHANGES_MAX && event.more_changes.is_none(), "{}", event.what);
     assert_eq!(rows, [event.changes.len().to_string()]);
 
+    let key: CreatedApiKey =
+        client.put("/api-key", &json!({ "name": "audit", "scope": { "org": "acme" } })).await.expect("a key");
+    let authority = cluster.authority().await.expect("the authority");
+    let endpoint = format!("https://control.demo.test:{}", cluster.nodes[0].ports.https);
+    let acme = Client::https(&endpoint, &key.key.expect("its secret"), Some(authority.as_bytes()))
+        .expect("a client");
+    let acme = acme.at(cluster.nodes[0].https()).with_deadline(TIMEOUT);
+    hosts::wait_for("the control host", || async { acme.get::<Value>("/org/acme").await.ok() }).await;
+    let page = events(&acme, "limit=50").await;
+    let event = page.events.iter().find(|event| event.message.is_some()).expect("the event");
+    assert!(event.changes.len() > WHOLE_CHANGES_MAX, "an organisation gets all its changes: {}", event.what);
+
     ctl(&cluster, "org update acme --name Other --message d4e5f6");
     let lines = ctl(&cluster, "events --since 1h --object acme");
     assert!(lines.contains("; message \"d4e5f6\")"), "{lines}");

@@ -132,13 +132,19 @@ impl History<'_> {
         if !is_forward {
             decisions.reverse();
         }
-        let seen = decisions.into_iter().filter_map(|decision| decision.seen_by(self.principal));
-        for decision in seen.filter_map(|decision| request.matching(decision)) {
+        let mut is_shortened = false;
+        for stored in decisions {
+            let Some(decision) = stored.seen_by(self.principal).and_then(|seen| request.matching(seen))
+            else {
+                continue;
+            };
             // Finding the name of a deleted author reads all decisions.
             let author: &String = authors
                 .entry(decision.cause.actor.to_string())
                 .or_insert_with(|| actors.text(&decision.cause));
             if filter.author.as_ref().is_none_or(|part| author.contains(part)) {
+                // The copy for an organisation does not count the omitted changes.
+                is_shortened |= stored.is_shortened();
                 found.insert(decision.revision, (decision, author.clone()));
             }
             // The state has decisions for every object, so there can be many thousands.
@@ -148,7 +154,6 @@ impl History<'_> {
         }
         let is_complete = self.missing_up_to <= filter.since
             || (!is_forward && found.range(self.missing_up_to..).count() >= limit);
-        let is_shortened = found.values().any(|(decision, _)| decision.is_shortened());
         if !is_complete || might_lack_object || is_shortened {
             let selection =
                 if is_forward { EventSelection::Oldest(limit + 1) } else { EventSelection::Newest(limit) };
