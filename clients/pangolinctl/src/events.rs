@@ -149,6 +149,7 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
             // The log position is the same on every node, so that the next response has all events since then.
             Err(failure) => {
                 (page.events, page.missing_up_to) = (Vec::new(), None);
+                page.might_lack_changes = false;
                 pause(&failure, &mut is_reported).await;
             }
         }
@@ -196,6 +197,12 @@ fn show(page: &EventPage, known: &BTreeMap<String, String>, json: bool) -> Resul
     }
     for (text, value) in remarks {
         if json { print::line(&compact(&value)?)? } else { print::remark(&text) }
+    }
+    if page.might_lack_changes {
+        print::remark(
+            "Some changes might be missing: a command changed more than the nodes keep, and Postgres did not supply the \
+             rest. For everyone who could open an application, run `pangolinctl access report APPLICATION`.",
+        );
     }
     for event in &page.events {
         print::line(&if json { compact(event)? } else { human(event, print::on_terminal()) })?;

@@ -24,6 +24,10 @@ pub struct EventPage {
     #[serde(default, with = "optional_revision")]
     #[schemars(with = "Option<String>")]
     pub missing_up_to: Option<Revision>,
+    /// Whether changes that pass the filters might be missing: a command changed more than the nodes keep, and Postgres did not
+    /// supply the rest. The access report of an application does not have this limit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub might_lack_changes: bool,
     /// With `node`: the positions in the journals of the nodes. To continue, send it as `after`, together with `next`
     /// as `since`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

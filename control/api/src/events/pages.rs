@@ -85,12 +85,17 @@ impl EventRequest {
         self.filter.kind.is_some() || self.filter.object.is_some()
     }
 
+    fn is_in_period(&self, decision: &Decision) -> bool {
+        let filter = &self.filter;
+        filter.from.is_none_or(|from| decision.at >= from)
+            && filter.until.is_none_or(|until| decision.at < until)
+            && filter.before.is_none_or(|before| decision.revision < before)
+    }
+
     /// Returns a decision with the changes that pass the filter, apart from the author. This matches the search in Postgres.
     fn matching(&self, decision: Arc<Decision>) -> Option<Arc<Decision>> {
         let filter = &self.filter;
-        let passes = filter.from.is_none_or(|from| decision.at >= from)
-            && filter.until.is_none_or(|until| decision.at < until)
-            && filter.before.is_none_or(|before| decision.revision < before);
+        let passes = self.is_in_period(&decision);
         if !passes || !self.is_by_object() {
             return passes.then_some(decision);
         }
@@ -121,10 +126,25 @@ fn fitting(sizes: impl Iterator<Item = usize>, limit: usize) -> usize {
 }
 
 impl History<'_> {
+    /// Returns the revisions of the decisions that lack changes without showing it: only an unfiltered list for a reader of the
+    /// cluster has the number of omitted changes. Decisions that list nothing for the caller concern others.
+    fn silently_shortened(&self, request: &EventRequest, decisions: &[&Arc<Decision>]) -> Vec<Revision> {
+        if self.principal.can_read_cluster() && !request.is_by_object() {
+            return Vec::new();
+        }
+        decisions
+            .iter()
+            .filter(|decision| decision.more > 0 && request.is_in_period(decision))
+            .filter(|decision| decision.seen_by(self.principal).is_some())
+            .map(|decision| decision.revision)
+            .collect()
+    }
+
     /// Returns a page of the events to which the caller has access. Reads Postgres only if the state might lack some of them.
     pub(crate) async fn page(mut self, request: &EventRequest) -> EventPage {
         let EventRequest { ref filter, is_forward, limit } = *request;
         let mut decisions = self.state.decisions().since(filter.since);
+        let mut lacking = self.silently_shortened(request, &decisions);
         let might_lack_object = request.is_by_object() && decisions.iter().any(|decision| decision.more > 0);
         let actors = Actors::of(self.state);
         let mut found = BTreeMap::new();
@@ -157,7 +177,13 @@ impl History<'_> {
         if !is_complete || might_lack_object || is_shortened {
             let selection =
                 if is_forward { EventSelection::Oldest(limit + 1) } else { EventSelection::Newest(limit) };
-            for (decision, author) in self.search(filter, selection).await.decisions {
+            let searched = self.search(filter, selection).await;
+            // Without a response, the database has the default revision, so all of them remain.
+            lacking.retain(|revision| *revision <= searched.missing_up_to || *revision > searched.revision);
+            for (decision, author) in searched.decisions {
+                if decision.more > 0 && !self.principal.can_read_cluster() {
+                    lacking.push(decision.revision);
+                }
                 let seen = Arc::new(decision).seen_by(self.principal);
                 found.extend(seen.map(|decision| (decision.revision, (decision, author))));
             }
@@ -166,6 +192,7 @@ impl History<'_> {
         let limit = if is_forward { fitting(sizes, limit) } else { fitting(sizes.rev(), limit) };
         let more = is_forward && found.len() > limit;
         let skipped = if is_forward { 0 } else { found.len().saturating_sub(limit) };
+        let has_older = !is_forward && (skipped > 0 || found.len() >= request.limit);
         let page = found.into_values().skip(skipped).take(limit);
         let events: Vec<Event> = page
             .map(|(decision, author)| Event {
@@ -176,6 +203,9 @@ impl History<'_> {
         // All events in this state were checked, including those to which the caller has no access.
         let last = events.last().and_then(|last| last.revision).filter(|_| more);
         let next = last.unwrap_or_else(|| filter.since.max(self.state.revision()));
+        let first = events.first().and_then(|first| first.revision).filter(|_| has_older);
+        let might_lack_changes =
+            lacking.iter().any(|revision| first.is_none_or(|first| first <= *revision) && *revision <= next);
         let is_after_gap =
             filter.from.zip(self.range.complete_since).is_some_and(|(from, since)| from > since.0);
         let missing_up_to =
@@ -183,7 +213,7 @@ impl History<'_> {
         let after = None;
         let unavailable = BTreeMap::new();
         let history = Some(self.range);
-        EventPage { events, more, next, missing_up_to, after, unavailable, history }
+        EventPage { events, more, next, missing_up_to, might_lack_changes, after, unavailable, history }
     }
 }
 

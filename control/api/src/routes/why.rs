@@ -365,7 +365,8 @@ async fn wait_for_events(
         let state = states.borrow_and_update().clone();
         call.check_again()?;
         let page = History::new(call, &state).page(&request).await;
-        if !page.events.is_empty() || page.missing_up_to.is_some() || Instant::now() >= end {
+        let has_gap = page.missing_up_to.is_some() || page.might_lack_changes;
+        if !page.events.is_empty() || has_gap || Instant::now() >= end {
             return Ok((state, page));
         }
         request.skip_to(page.next);

@@ -350,3 +350,43 @@ async fn the_events_of_an_application_include_its_people() {
     let of_org = server.key(json!({ "scope": { "org": "lab" } })).await;
     assert_eq!(people(of_org.ok(&server, line, Value::Null).await), [sam]);
 }
+
+#[tokio::test]
+async fn a_history_that_might_lack_changes_says_so_only_to_those_affected() {
+    use pangolin_core::model::{Batch, Key, decision::WHOLE_CHANGES_MAX};
+
+    let server = Server::start().await;
+    let id = create_objects(&server, "lab").await.resource.resource_id;
+    server.ok("PUT /org", json!({ "orgId": "other" })).await;
+    let of_lab = server.key(json!({ "scope": { "org": "lab" } })).await;
+    let of_other = server.key(json!({ "scope": { "org": "other" } })).await;
+    server.user("sam", json!({ "memberships": { "lab": [] } })).await;
+    let state = server.cluster.state();
+    let key = Key::Resource(id);
+    let access = json!({ "access": { "public": false, "signIn": { "members": true } } });
+    let mut batch = Batch::default();
+    batch.put(&state, key.clone(), &state.spec(&key).expect("settings").merged(&access).expect("valid"));
+    server.commit(Body::Batch(Box::new(batch))).await;
+    let line = "GET /events?object=app.lab.example.org";
+    let is_warned = |page: Value| page["mightLackChanges"] == true;
+    assert!(!is_warned(server.ok(line, Value::Null).await));
+
+    // The changes of the people fill the decision before those of the application.
+    let state = server.cluster.state();
+    let sam = state.users().values().find(|user| user.email == "sam@example.com").expect("sam").id;
+    let sam = state.spec(&Key::User(sam)).expect("settings");
+    let mut batch = Batch::default();
+    for number in 1000..1010 + WHOLE_CHANGES_MAX as u64 {
+        let person = sam.merged(&json!({ "email": format!("p{number}@example.com") })).expect("valid");
+        batch.put(&state, Key::User(pangolin_core::UserId(number)), &person);
+    }
+    server.commit(Body::Batch(Box::new(batch))).await;
+    assert!(is_warned(server.ok(line, Value::Null).await));
+    assert!(!is_warned(server.ok("GET /events", Value::Null).await), "the event has the number");
+    for line in [line, "GET /events"] {
+        assert!(is_warned(of_lab.ok(&server, line, Value::Null).await), "{line}");
+        assert!(!is_warned(of_other.ok(&server, line, Value::Null).await), "{line}");
+    }
+    let later = format!("{line}&since={}", server.cluster.state().revision());
+    assert!(!is_warned(server.ok(&later, Value::Null).await));
+}

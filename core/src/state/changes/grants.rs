@@ -9,7 +9,7 @@ use super::{Changes, Record as _};
 use crate::{
     model::{
         Key, Spec, UserSpec, UsersSpec,
-        decision::{ChangeKind, GrantChange, GrantKind, PersonAccess, Subject},
+        decision::{Change, ChangeKind, GrantChange, GrantKind, PersonAccess, Subject},
     },
     state::ClusterState,
     values::{ResourceId, RoleId, Slug, UserId, feature},
@@ -109,6 +109,8 @@ impl Changes<'_> {
                 }
             }
         }
+        let mut listed_orgs: BTreeSet<Slug> =
+            self.found.first.iter().filter_map(|change| change.subject.org.clone()).collect();
         for (id, people) in affected {
             // The creation or deletion of an application says everything about it.
             let Some(resource) = after.resources().get(&id).filter(|_| before.resources().contains_key(&id))
@@ -123,10 +125,23 @@ impl Changes<'_> {
             for (org, people) in [(Some(&resource.org), of_org), (None, of_cluster)] {
                 for some in people.chunks(PEOPLE_PER_CHANGE) {
                     let subject = Subject { org: org.cloned(), ..resource.subject(after) };
-                    self.push(subject, ChangeKind::Access(some.to_vec()));
+                    let is_first_of_org = org.is_some_and(|org| listed_orgs.insert(org.clone()));
+                    if is_first_of_org && self.found.is_full() {
+                        self.push_beyond_limit(subject, some);
+                    } else {
+                        self.push(subject, ChangeKind::Access(some.to_vec()));
+                    }
                 }
             }
         }
+    }
+
+    /// Lists one of these people although the decision is full. An organisation can only be warned about omitted changes if the
+    /// decision shows that it is affected.
+    fn push_beyond_limit(&mut self, subject: Subject, people: &[PersonAccess]) {
+        let Some((first, others)) = people.split_first() else { return };
+        self.found.first.push(Change { subject, what: ChangeKind::Access(vec![first.clone()]) });
+        self.found.more = self.found.more.saturating_add(u32::from(!others.is_empty()));
     }
 
     /// Returns the grants that people have lost, and those that they have got.

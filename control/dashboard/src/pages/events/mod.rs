@@ -71,18 +71,30 @@ pub(crate) async fn recent(ctx: &PageContext, kind: &str, object: &str) -> Html 
 /// The same for a few objects together.
 pub(crate) async fn recent_of(ctx: &PageContext, objects: Vec<(&str, String)>) -> Html {
     let mut events = BTreeMap::new();
+    let mut might_lack_changes = false;
     for (kind, object) in objects.into_iter().take(OBJECTS_MAX) {
         let [kind, object] = [kind, &object].map(|text| (!text.is_empty()).then(|| text.to_owned()));
         let query = EventsQuery { kind, object, limit: Some(RECENT), ..EventsQuery::default() };
         let Some(page) = optional(ctx.get_with(GetEvents, query)).await else {
             return missing_part("events");
         };
+        might_lack_changes |= page.might_lack_changes;
         page.events.into_iter().for_each(|event| _ = events.entry(event.revision).or_insert(event));
     }
     html! {
         #live-events {
+            @if might_lack_changes { (missing_changes()) }
             @if events.is_empty() { p.soft { "No event is stored." } }
             @else { ol.log.full.short { @for event in events.values().rev().take(RECENT as usize) { (entry::short(ctx, event, true)) } } }
+        }
+    }
+}
+
+fn missing_changes() -> Html {
+    html! {
+        p.note.warn {
+            "Some changes might be missing: a command changed more than the nodes keep, and Postgres did not supply the rest. "
+            "For everyone who could open an application, see the access report on its tab Access."
         }
     }
 }
@@ -159,7 +171,8 @@ pub(super) fn held(noun: &str, list: Html) -> Html {
     }
 }
 
-fn days(ctx: &PageContext, EventPage { mut events, history, unavailable, after, .. }: EventPage) -> Html {
+fn days(ctx: &PageContext, page: EventPage) -> Html {
+    let EventPage { mut events, history, unavailable, after, might_lack_changes, .. } = page;
     events.reverse();
     let has_older = events.len() as u64 > PAGE_SIZE && after.is_none();
     events.truncate(PAGE_SIZE as usize);
@@ -167,6 +180,7 @@ fn days(ctx: &PageContext, EventPage { mut events, history, unavailable, after, 
     let day = |event: &Event| local_time::day(event.at.0, pangolin_host::clock::now());
     html! {
         @for (node, reason) in &unavailable { p.note.warn { "The observations of " (node) " are missing: " (reason) "." } }
+        @if might_lack_changes { (missing_changes()) }
         @if events.is_empty() { p.soft { "No event matches. Names must be complete, such as wiki.example.com or acme/home." } }
         @for of_day in events.chunk_by(|a, b| day(a) == day(b)) {
             (section(&day(&of_day[0]), "", html! {
