@@ -4,6 +4,9 @@
 //! still explain something: a few per topic (one aspect of one object), so that a busy object does not displace the
 //! only decision about another one, and a limited number per kind of object, so that 10,000 new resources do not
 //! displace the reason why a node is down.
+//!
+//! From feature level 8 on, one decision can be large, so the newest decisions and each kind also have a limit in bytes. Together
+//! they allow about 10 MB. Readers must not rely on a number of decisions: [`Decisions::forgotten`] shows what they have missed.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
@@ -13,19 +16,25 @@ use serde::{Deserialize, Serialize};
 use crate::{
     model::{
         Command, Object,
-        decision::{Aspect, Change, ChangeKind, Decision},
+        decision::{Aspect, Change, ChangeKind, Decision, GrantKind, PersonAccess},
     },
     state::{ClusterState, changes::Changed},
-    values::Revision,
+    values::{Revision, feature},
 };
 
-/// Number of newest decisions that are all kept. A client can be disconnected for some time, even with several changes
+/// Maximum number of newest decisions that are all kept. A client can be disconnected for some time, even with several changes
 /// per second.
 pub const RECENT_MAX: usize = 1024;
 /// Maximum number of older decisions per topic. This is enough to see a pattern, even for a node that fails all day.
 pub const PER_TOPIC_MAX: usize = 16;
-/// Maximum number of older decisions per kind of object. All kinds together need at most about 5 MB.
+/// Maximum number of older decisions per kind of object.
 pub const PER_KIND_MAX: usize = 1000;
+/// Maximum size of the newest decisions, from feature level 8 on. It is enough for about 100 large ones.
+const RECENT_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Maximum size of the older decisions per kind of object, from feature level 8 on. There are 15 kinds.
+const PER_KIND_BYTES_MAX: usize = 512 * 1024;
+/// The bytes that a decision counts in addition to its texts and changes.
+const DECISION_BYTES: usize = 64;
 
 /// An aspect of an object. The kind of object comes first, so that each kind is a range.
 type Topic = (u8, Object, Aspect);
@@ -50,6 +59,10 @@ pub struct Decisions {
     kinds: OrdMap<u8, usize>,
     /// Topics, sorted by their number of decisions, derived from `kept`.
     loads: OrdSet<Load>,
+    /// Size of the newest decisions, derived from `recent`.
+    recent_bytes: usize,
+    /// Size of the older decisions per kind, derived from `kept`.
+    kind_bytes: OrdMap<u8, usize>,
 }
 
 /// The fields of [`Decisions`] that can't be derived.
@@ -69,7 +82,8 @@ impl From<Decisions> for Stored {
 
 impl From<Stored> for Decisions {
     fn from(Stored { recent, kept, forgotten }: Stored) -> Self {
-        let mut decisions = Self { recent, forgotten, ..Self::default() };
+        let recent_bytes = recent.iter().map(|decision| size(decision)).sum();
+        let mut decisions = Self { recent, forgotten, recent_bytes, ..Self::default() };
         for ((topic, revision), decision) in kept {
             decisions.insert(topic, revision, decision);
         }
@@ -102,6 +116,24 @@ fn topic(object: &Object, aspect: Aspect) -> Topic {
     (kind(object), object.clone(), aspect)
 }
 
+/// Returns about how many bytes a decision needs. It decides what the state keeps, so a change of it needs a feature level.
+fn size(decision: &Decision) -> usize {
+    let role = |person: &PersonAccess| if let GrantKind::Role(name) = &person.grant { name.len() } else { 0 };
+    let other_texts = |what: &ChangeKind| match what {
+        ChangeKind::Access(people) => people.iter().map(role).sum::<usize>(),
+        ChangeKind::ProblemStarted { summary, cause } => summary.len() + cause.len(),
+        ChangeKind::ProblemEnded { summary } | ChangeKind::ProblemEndedByRemoval { summary, .. } => {
+            summary.len()
+        }
+        ChangeKind::Database { text, .. } => text.len(),
+        _ => 0,
+    };
+    let changes: usize =
+        decision.changes.iter().map(|change| change.size() + other_texts(&change.what)).sum();
+    let message = decision.cause.message.as_ref().map_or(0, String::len);
+    DECISION_BYTES + decision.cause.reason.len() + message + changes
+}
+
 impl Decisions {
     /// Returns the number of decisions.
     #[must_use]
@@ -120,6 +152,11 @@ impl Decisions {
     #[must_use]
     pub fn forgotten(&self) -> Revision {
         self.forgotten
+    }
+
+    /// Returns whether decisions might have been dropped among this number of the newest ones, or directly before them.
+    pub(super) fn might_have_gap_within(&self, newest: usize) -> bool {
+        newest >= RECENT_MAX || (newest >= self.recent.len() && self.forgotten != Revision::default())
     }
 
     /// Returns all decisions, oldest first.
@@ -182,11 +219,31 @@ impl Decisions {
 
     /// Adds a decision that is newer than all others.
     fn push(&mut self, decision: Decision) {
+        self.recent_bytes += size(&decision);
         self.recent.push_back(Arc::new(decision));
         while self.recent.len() > RECENT_MAX {
-            let Some(oldest) = self.recent.pop_front() else { return };
-            self.keep(oldest);
+            self.keep_oldest_recent();
         }
+    }
+
+    /// Drops decisions until the limits in bytes hold. The newest decision always stays.
+    fn limit_bytes(&mut self) {
+        while self.recent_bytes > RECENT_BYTES_MAX && self.recent.len() > 1 {
+            self.keep_oldest_recent();
+        }
+        while let Some(busiest) = self.oversized_kind().and_then(|kind| self.busiest(kind)) {
+            self.drop_oldest(&busiest);
+        }
+    }
+
+    fn oversized_kind(&self) -> Option<u8> {
+        self.kind_bytes.iter().find(|(_, bytes)| **bytes > PER_KIND_BYTES_MAX).map(|(kind, _)| *kind)
+    }
+
+    fn keep_oldest_recent(&mut self) {
+        let Some(oldest) = self.recent.pop_front() else { return };
+        self.recent_bytes -= size(&oldest);
+        self.keep(oldest);
     }
 
     /// Adds an older decision, and drops another one if a limit is exceeded.
@@ -212,6 +269,7 @@ impl Decisions {
     }
 
     fn insert(&mut self, topic: Topic, revision: Revision, decision: Arc<Decision>) {
+        *self.kind_bytes.entry(topic.0).or_default() += size(&decision);
         self.change(&topic, |decisions| {
             isize::from(decisions.kept.insert((topic.clone(), revision), decision).is_none())
         });
@@ -220,9 +278,16 @@ impl Decisions {
     fn drop_oldest(&mut self, topic: &Topic) {
         let Some(oldest) = self.oldest(topic) else { return };
         self.change(topic, |decisions| {
-            decisions.kept.remove(&(topic.clone(), oldest));
+            if let Some(dropped) = decisions.kept.remove(&(topic.clone(), oldest)) {
+                *decisions.kind_bytes.entry(topic.0).or_default() -= size(&dropped);
+            }
             -1
         });
+        // After decoding, a kind without decisions has no entries either.
+        if self.kinds.get(&topic.0) == Some(&0) {
+            self.kinds.remove(&topic.0);
+            self.kind_bytes.remove(&topic.0);
+        }
         self.forgotten = self.forgotten.max(oldest);
     }
 
@@ -284,7 +349,9 @@ impl ClusterState {
             }
         }
         let mut state = self.clone();
-        state.history.decisions = Decisions { recent: all.into_values().collect(), ..Decisions::default() };
+        let recent = all.into_values().collect();
+        state.history.decisions =
+            Stored { recent, kept: OrdMap::new(), forgotten: Revision::default() }.into();
         state
     }
 
@@ -304,6 +371,9 @@ impl ClusterState {
             changes,
             more,
         });
+        if self.feature_level >= feature::EIGHTH {
+            self.history.decisions.limit_bytes();
+        }
     }
 }
 
@@ -406,6 +476,40 @@ mod tests {
         let all = state.history.decisions.all();
         let found: Vec<_> = all.iter().map(|one| (one.revision.index, one.changes.len(), one.more)).collect();
         assert_eq!(found, [(2, 1, 0), (4, 2, 1), (100, 1, 0)]);
+    }
+
+    #[test]
+    fn large_decisions_are_limited_by_their_size() {
+        let large = |index: u64, bytes: usize| {
+            let what = ChangeKind::ProblemEnded { summary: "x".repeat(bytes) };
+            decision(index, Object::Resource(ResourceId(index)), what)
+        };
+        let encoded_size = |log: &Decisions| {
+            let bytes = crate::values::codec::encode(log).expect("encoded");
+            let read: Decisions = crate::values::codec::decode(&bytes, bytes.len()).expect("decoded");
+            assert!(read == *log, "the totals are the same after decoding");
+            bytes.len()
+        };
+        let mut log = Decisions::default();
+        log.push(decision(1, node(1), ChangeKind::Made));
+        for index in 2..=300 {
+            log.push(large(index, 32 * 1024));
+            log.limit_bytes();
+        }
+        assert!(encoded_size(&log) <= RECENT_BYTES_MAX + PER_KIND_BYTES_MAX);
+        assert!(log.latest(&node(1), Aspect::Existence).is_some(), "other kinds keep their decisions");
+        let complete = log.since(log.forgotten()).len();
+        assert_eq!(complete as u64, 300 - log.forgotten().index, "all newer decisions are kept");
+        assert!(log.might_have_gap_within(complete) && !log.might_have_gap_within(10));
+
+        // A decision above all limits stays only while it is the newest.
+        log.push(large(301, RECENT_BYTES_MAX));
+        log.limit_bytes();
+        assert_eq!(log.recent.len(), 1);
+        log.push(decision(302, node(2), ChangeKind::Made));
+        log.limit_bytes();
+        assert_eq!((log.len(), log.forgotten().index), (2, 301));
+        assert!(encoded_size(&log) < 1024);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 
-use super::{ClusterState, RECENT_MAX, retain};
+use super::{ClusterState, retain};
 use crate::{
     model::{access::AccessKey, cluster::tunnels::ProvisioningKey},
     values::{TIME_AHEAD_MAX, Timestamp},
@@ -100,7 +100,7 @@ impl ClusterState {
         let later = decisions.iter().rev().map(|decision| decision.at).take_while(|at| *at > to);
         let later: Vec<Timestamp> = later.collect();
         // Earlier ones might have been dropped.
-        if later.len() >= RECENT_MAX {
+        if self.history.decisions.might_have_gap_within(later.len()) {
             return to;
         }
         later.into_iter().chain(self.history.requests.first_time_after(to)).fold(self.time, Timestamp::min)
