@@ -53,6 +53,15 @@ pub fn usage(state: &ClusterState, org: &Slug) -> Usage {
     Usage { objects: counted.objects + sizes::of_org(state, org), ..counted }
 }
 
+/// Lets an organisation count one object less, in a copy of the state that has an object only for a preview. The copy must keep
+/// that object.
+pub fn exempt_one_object(copy: &mut ClusterState, org: &Slug) {
+    let counter = counting::Counter::Objects(org.clone());
+    if let Some(count) = copy.derived.counters.remove(&counter).filter(|count| *count > 1) {
+        copy.derived.counters.insert(counter, count - 1);
+    }
+}
+
 /// Checks a command. `before` and `after` are the states before and after it.
 ///
 /// # Errors

@@ -276,3 +276,17 @@ async fn the_tag_of_a_dry_run_permits_only_its_changes() {
     assert_eq!(apply(&tag, "?prune=true", &wanted).await, "applied");
     assert_eq!(server.cluster.state().resources().len(), 1);
 }
+
+#[tokio::test]
+async fn a_review_has_the_same_limit_of_objects_as_the_change() {
+    let (server, reader) = start_with_secrets().await;
+    let used = pangolin_core::state::tenancy::usage(&server.cluster.state(), &"lab".parse().expect("a name"))
+        .objects;
+    server.ok("POST /settings/org:lab", json!({ "limits": { "objects": used + 1 } })).await;
+    let mut wanted = with_secrets(RIGHT);
+    for (site, fits) in [("b", true), ("c", false)] {
+        wanted["sites"][site] = json!({});
+        let response = reader.call(&server, &format!("PUT {PATH}?dryRun=true"), wanted.clone()).await;
+        assert_eq!(response.status.is_success(), fits, "{}", response.body);
+    }
+}

@@ -10,6 +10,7 @@ use pangolin_core::{
     Actor, ClusterState, Slug,
     access::principal::Principal,
     model::{ApiKeySpec, Batch, ClusterSpec, Key, record::Digest},
+    state::tenancy::exempt_one_object,
 };
 
 use crate::{call::Call, failure::ApiFailure};
@@ -20,14 +21,18 @@ const KEY_ID: &str = "dryrundryrun000";
 /// Returns the call of the stand-in. Its state is a copy of `state` that has the key.
 pub(super) fn call(reader: &Call, state: &ClusterState, org: &Slug) -> Result<Call, ApiFailure> {
     let scope = (!reader.principal.can_read_cluster()).then(|| org.clone());
-    let key = ApiKeySpec::new("dry run".to_owned(), scope, Digest([0; 32]));
+    let key = ApiKeySpec::new("dry run".to_owned(), scope.clone(), Digest([0; 32]));
     let mut batch = Batch::default();
     batch.put(state, Key::ApiKey(KEY_ID.to_owned()), &key.into());
     // A reader also gets the changes of people in roles, even if only an administrator of the cluster can apply them.
     if let Some(settings) = state.cluster_spec() {
         batch.put(state, Key::Cluster, &ClusterSpec { org_invitations: true, ..settings.clone() }.into());
     }
-    let state = state.preview(&batch, Actor::Operator("dry run".to_owned()))?;
+    let mut state = state.preview(&batch, Actor::Operator("dry run".to_owned()))?;
+    // A higher limit would have the same effect, but would change the settings of the organisation, and so the ETag.
+    if let Some(org) = &scope {
+        exempt_one_object(&mut state, org);
+    }
     let principal = Principal::of(&state, Actor::ApiKey(KEY_ID.to_owned()));
     Ok(Call { principal, state: Arc::new(state), ..reader.clone() })
 }
