@@ -130,7 +130,8 @@ fn size(decision: &Decision) -> usize {
     };
     let changes: usize =
         decision.changes.iter().map(|change| change.size() + other_texts(&change.what)).sum();
-    let message = decision.cause.message.as_ref().map_or(0, String::len);
+    // With the separator, the sum is the same if decoding splits a reason into a reason and a message.
+    let message = decision.cause.message.as_ref().map_or(0, |message| message.len() + 1);
     DECISION_BYTES + decision.cause.reason.len() + message + changes
 }
 
