@@ -116,12 +116,8 @@ pub async fn run(
     };
     let backend = Arc::new(core.backend.clone());
     let api = Api::new(core.ctx.cluster.clone(), backend.clone());
-    let sources = Sources {
-        ctx: core.ctx.clone(),
-        started: core.started,
-        layers: core.layers.clone(),
-        backend,
-    };
+    let sources =
+        Sources { ctx: core.ctx.clone(), started: core.started, layers: core.layers.clone(), backend };
     tasks.spawn_traffic("metrics", metrics.run(sources, tasks.shutdown()));
     tasks.spawn_front("local socket", socket.run(api.clone(), tasks.closing()));
 

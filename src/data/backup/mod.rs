@@ -37,9 +37,9 @@ use pangolin_storage::{
     },
     postgres::Postgres,
 };
+use pangolin_wire::limits::Slots;
 pub(crate) use past::replay;
 pub use past::{Past, files_in, point_of, state_at};
-use pangolin_wire::limits::Slots;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
