@@ -1,6 +1,7 @@
 //! Measures an access report over 100,000 changes of a company: `cargo run --release -p pangolin-core --example access_report`.
 //!
-//! A node also decrypts and decompresses the files of its archive, which this omits.
+//! It times the replay of the log that a node runs after each hourly backup, and then the report from the stored facts. It omits
+//! reading the files.
 
 #![expect(clippy::disallowed_methods, clippy::print_stdout, reason = "this program prints durations")]
 
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Command, Fence, RequestId, ResourceId, RoleId, UserId,
-    explain::access_report::{AccessRecorder, ApplicationIdentity},
+    explain::access_report::{AccessRecorder, ApplicationIdentity, FactReader},
     model::{
         Key, Kind,
         access::{AccessChange, AccessKey, AccessKeyKind, AccountChange, Session},
@@ -27,6 +28,7 @@ const APPLICATIONS: usize = 200;
 const CHANGES: usize = 100_000;
 /// With this time between them, the changes fill a year.
 const INTERVAL: Duration = Duration::from_secs(315);
+const CHANGES_PER_HOUR: usize = 12;
 const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 const TOKEN_LIFETIME: Duration = Duration::from_hours(30 * 24);
 
@@ -173,45 +175,37 @@ impl Company {
     }
 }
 
-/// Runs `work`, and adds its duration to `total`.
-fn timed<T>(total: &mut Duration, work: impl FnOnce() -> T) -> T {
-    let start = Instant::now();
-    let result = work();
-    *total += start.elapsed();
-    result
-}
-
 fn main() {
     let mut company = Company::new();
-    let mut state = company.state.clone();
+    let first = company.state.clone();
     for _ in 0..CHANGES {
         company.change();
     }
-    let end = company.state.time();
-    let application = ApplicationIdentity::of(&state, &state.resources()[&company.applications[0]]);
 
-    let [mut decoding, mut applying, mut recording, mut finishing] = [Duration::ZERO; 4];
     let start = Instant::now();
-    let mut recorder = AccessRecorder::new(application, None, end, true);
-    timed(&mut recording, || recorder.add(&state, None)).expect("within the limit");
-    for bytes in &company.log {
-        let command: Command = timed(&mut decoding, || codec::decode(bytes, bytes.len())).expect("decoded");
-        timed(&mut applying, || state.apply(state.revision().index + 1, &command));
-        timed(&mut recording, || recorder.add(&state, Some(&command))).expect("within the limit");
+    let mut state = first.clone();
+    let mut reader = FactReader::after(&state);
+    let mut files = Vec::new();
+    for part in company.log.chunks(CHANGES_PER_HOUR) {
+        for bytes in part {
+            let command: Command = codec::decode(bytes, bytes.len()).expect("decoded");
+            state.apply(state.revision().index + 1, &command);
+            reader.add(&state, Some(&command));
+        }
+        files.push(codec::encode(&reader.take()).expect("encoded"));
     }
-    let periods = timed(&mut finishing, || recorder.finish());
-    let total = start.elapsed();
+    let megabytes = files.iter().map(Vec::len).sum::<usize>() / 1_000_000;
+    println!("replay of {CHANGES} changes: {:.1?}, for {megabytes} MB of facts", start.elapsed());
     assert!(state == company.state, "the replay has another result");
 
-    let bytes: usize = company.log.iter().map(Vec::len).sum();
-    println!("{} changes in {} MB, {} periods", company.log.len(), bytes / 1_000_000, periods.len());
-    for (part, duration) in [
-        ("decode", decoding),
-        ("apply", applying),
-        ("record", recording),
-        ("finish", finishing),
-        ("total", total),
-    ] {
-        println!("{part:<8}{:>7.3} s", duration.as_secs_f64());
+    let start = Instant::now();
+    let application = ApplicationIdentity::of(&first, &first.resources()[&company.applications[0]]);
+    let mut recorder = AccessRecorder::new(application, None, state.time(), true);
+    recorder.add(&first, None).expect("within the limit");
+    for bytes in &files {
+        std::hint::black_box(Sha256::digest(bytes));
+        recorder.add_facts(codec::decode(bytes, bytes.len()).expect("decoded")).expect("within the limit");
     }
+    let rows = recorder.finish().len();
+    println!("report with {rows} rows: {:.2?}", start.elapsed());
 }

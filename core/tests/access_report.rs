@@ -23,13 +23,16 @@ use pangolin_core::{
         deadline::{closed_at, revert, with_deadline},
         restore, undo,
     },
-    explain::access_report::{AccessGrant, AccessRecorder, ApplicationIdentity, GrantKind, GrantPeriod},
+    explain::access_report::{
+        AccessGrant, AccessRecorder, ApplicationIdentity, FactReader, GrantKind, GrantPeriod,
+    },
     model::{
         Batch, Key, Kind,
         access::{AccessChange, AccessKey, AccessKeyKind, Device, DeviceChange},
         record::{Digest, Resource},
     },
     samples,
+    values::codec,
 };
 use proptest::{
     collection::vec,
@@ -508,7 +511,16 @@ impl Trial {
         let application = ApplicationIdentity::of(&self.first, wiki(&self.first).expect("the application"));
         let mut recorder = AccessRecorder::new(application, Some(*period.start()), *period.end(), true);
         recorder.add(&self.first, None).expect("a short report");
-        for entry in &self.log {
+        // A node has stored facts for the older part of its log, and replays the rest.
+        let (older, newer) = self.log.split_at(self.log.len() / 2);
+        let mut reader = FactReader::after(&self.first);
+        for entry in older {
+            reader.add(&entry.state, Some(&entry.command));
+        }
+        let stored = codec::encode(&reader.take()).expect("encoded");
+        recorder.add_facts(codec::decode(&stored, stored.len()).expect("decoded")).expect("a short report");
+        recorder.resume(older.last().map_or(&self.first, |entry| &entry.state));
+        for entry in newer {
             recorder.add(&entry.state, Some(&entry.command)).expect("a short report");
         }
         recorder.finish()

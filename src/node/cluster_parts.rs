@@ -204,6 +204,7 @@ fn start_stores(
     let postgres = connections.file_postgres();
     let backups = Backups::new(
         config.backup.clone(),
+        &config.state_dir,
         ctx.node,
         cluster.clone(),
         keyring.cloned(),

@@ -1,13 +1,18 @@
 //! Replays the archive for questions about the past.
 //!
 //! The files with whole states are where a replay can start, also after a gap in the log. The state in memory counts as the last one.
+//! After each backup, the node replays the log since the previous one, and keeps the facts for access reports.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{
+    io,
+    ops::{Range, RangeInclusive},
+    sync::Arc,
+};
 
 use pangolin_api::ApiFailure;
 use pangolin_core::{
     ClusterState, Command, Revision, Timestamp,
-    explain::access_report::{AccessRecorder, TooManyPeriods},
+    explain::access_report::{AccessRecorder, FactReader, TooManyPeriods},
     values::sort,
 };
 use pangolin_host::task;
@@ -16,17 +21,22 @@ use pangolin_raft::offline;
 use pangolin_storage::backup::{BackupFolder, Header, Key, Kind};
 use pangolin_wire::{Code, Moment};
 use tokio_util::sync::CancellationToken;
+use tracing::warn;
 
 use super::{
-    BackupError, Backups,
+    BackupError, Backups, Inner,
+    fact_files::FactFiles,
     past::{read_segment, read_state},
     to_its_end,
 };
 
-/// Most entries of the log that one question replays, which takes about a minute.
+/// Most entries of the log that one question replays, which takes a few minutes.
 const ENTRIES_MAX: u64 = 1_000_000;
 /// Entries before its period that a report also replays, to find who has given the grants with which it begins.
 const EARLIER_ENTRIES: u64 = 20_000;
+
+/// The facts of this many entries count as one entry for these limits, because they are read that much faster.
+const FACTS_PER_ENTRY: u64 = 20;
 
 /// Why the archive can't answer a question.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +49,8 @@ pub(super) enum HistoryError {
     TooManyEntries,
     #[error(transparent)]
     TooManyPeriods(#[from] TooManyPeriods),
+    #[error("can't store the facts for access reports: {0}")]
+    Facts(#[from] io::Error),
     #[error("the client has left")]
     Cancelled,
     #[error(transparent)]
@@ -54,7 +66,7 @@ impl From<HistoryError> for ApiFailure {
             ),
             HistoryError::Gap { .. } => failure.field("at").hint("Ask another node."),
             HistoryError::TooManyEntries | HistoryError::TooManyPeriods(_) => failure.field("since"),
-            HistoryError::Cancelled => failure,
+            HistoryError::Cancelled | HistoryError::Facts(_) => failure,
             HistoryError::Backup(error) => error.into(),
         }
     }
@@ -76,12 +88,26 @@ type Visit<'a> = &'a mut dyn FnMut(&ClusterState, Option<&Command>) -> Result<()
 struct History {
     place: BackupFolder,
     files: Vec<(String, Header)>,
+    facts: FactFiles,
     keyring: Arc<Keyring>,
     latest: Arc<ClusterState>,
     cancel: CancellationToken,
 }
 
 impl History {
+    fn of(inner: &Inner, latest: Arc<ClusterState>, cancel: CancellationToken) -> Result<Self, BackupError> {
+        let cluster = latest.cluster().ok_or(BackupError::NoCluster)?.id;
+        let facts = FactFiles::list(inner.facts_dir.clone(), cluster);
+        Ok(Self {
+            place: inner.place.clone(),
+            files: inner.files()?,
+            facts,
+            keyring: inner.keyring()?,
+            latest,
+            cancel,
+        })
+    }
+
     /// Returns the anchors in the order of the log, without those that a wrong clock has dated later than their successors.
     fn anchors(&self) -> Vec<Anchor<'_>> {
         let latest = Anchor { revision: self.latest.revision(), time: self.latest.time(), file: None };
@@ -125,7 +151,7 @@ impl History {
     /// can follow a later one.
     fn replay(&self, anchors: &[Anchor<'_>], visit: Visit<'_>) -> Result<(), HistoryError> {
         let Some(end) = anchors.last().map(|anchor| anchor.revision) else { return Ok(()) };
-        if anchors.windows(2).map(|pair| entries_between(pair[0], pair[1])).sum::<u64>() > ENTRIES_MAX {
+        if anchors.windows(2).map(entries_between).sum::<u64>() > ENTRIES_MAX {
             return Err(HistoryError::TooManyEntries);
         }
         let mut reached = None;
@@ -177,7 +203,7 @@ impl History {
         }
         let mut found = None;
         let mut is_found_latest = false;
-        self.replay(covering(&anchors, &(at..=at), 0), &mut |state, command| {
+        self.replay(covering(&anchors, &(at..=at), 0, entries_between), &mut |state, command| {
             let is_in_time = state.time() <= at;
             if is_in_time {
                 found = Some(state.clone());
@@ -194,28 +220,80 @@ impl History {
 
     fn record(&self, mut recorder: AccessRecorder) -> Result<(AccessRecorder, Moment), HistoryError> {
         let anchors = self.anchors();
-        let covering = covering(&anchors, &recorder.period(), EARLIER_ENTRIES);
-        self.replay(covering, &mut |state, command| Ok(recorder.add(state, command)?))?;
+        let cost = |pair: &[Anchor<'_>]| match self.facts.chain(&revisions(pair)) {
+            Some(_) => entries_between(pair).div_ceil(FACTS_PER_ENTRY),
+            None => entries_between(pair),
+        };
+        let covering = covering(&anchors, &recorder.period(), EARLIER_ENTRIES, cost);
+        if covering.windows(2).map(cost).sum::<u64>() > ENTRIES_MAX {
+            return Err(HistoryError::TooManyEntries);
+        }
+        recorder.add(&self.read(covering[0])?, None)?;
+        for pair in covering.windows(2) {
+            if let Some(stored) = self.facts.read(&revisions(pair)) {
+                stored.into_iter().try_for_each(|facts| recorder.add_facts(facts))?;
+                continue;
+            }
+            self.replay(pair, &mut |state, command| {
+                if state.revision() == pair[0].revision {
+                    recorder.resume(state);
+                    return Ok(());
+                }
+                Ok(recorder.add(state, command)?)
+            })?;
+        }
+        // Deadlines can have passed since the latest command.
+        if covering.last().is_some_and(|last| last.file.is_none()) {
+            recorder.resume(&self.latest);
+        }
         Ok((recorder, Moment(anchors[0].time)))
+    }
+
+    /// Stores the facts between all backups that have none yet.
+    fn store_facts(&self) -> Result<(), HistoryError> {
+        let anchors = self.anchors();
+        self.facts.delete_before(anchors[0].revision)?;
+        let is_missing = |pair: &&[Anchor<'_>]| {
+            let is_backup = self.files.iter().any(|(_, it)| it.is_state() && it.revision == pair[1].revision);
+            is_backup && entries_between(pair) <= ENTRIES_MAX && self.facts.chain(&revisions(pair)).is_none()
+        };
+        // The newest is first, so that an old file that can't be read does not stop the others.
+        for pair in anchors.windows(2).rev().filter(is_missing) {
+            let mut reader: Option<FactReader> = None;
+            self.replay(pair, &mut |state, command| {
+                match &mut reader {
+                    Some(reader) => reader.add(state, command),
+                    None => reader = Some(FactReader::after(state)),
+                }
+                Ok(())
+            })?;
+            self.facts.write(&revisions(pair), &reader.map(|mut it| it.take()).unwrap_or_default())?;
+        }
+        Ok(())
     }
 }
 
-/// The indexes of a new lineage start after a large gap.
-fn entries_between(first: Anchor<'_>, second: Anchor<'_>) -> u64 {
-    let is_continued = first.revision.lineage == second.revision.lineage;
-    if is_continued { second.revision.index - first.revision.index } else { 0 }
+fn revisions(pair: &[Anchor<'_>]) -> Range<Revision> {
+    pair[0].revision..pair[1].revision
 }
 
-/// Returns the anchors around a period, and those before it that need at most `earlier` more entries.
+/// The indexes of a new lineage start after a large gap.
+fn entries_between(pair: &[Anchor<'_>]) -> u64 {
+    let Range { start, end } = revisions(pair);
+    if start.lineage == end.lineage { end.index - start.index } else { 0 }
+}
+
+/// Returns the anchors around a period, and those before it that cost at most `earlier` more entries.
 fn covering<'a, 'b>(
     anchors: &'a [Anchor<'b>],
     period: &RangeInclusive<Timestamp>,
     mut earlier: u64,
+    cost: impl Fn(&[Anchor<'_>]) -> u64,
 ) -> &'a [Anchor<'b>] {
     let mut first = anchors.partition_point(|anchor| anchor.time <= *period.start()).saturating_sub(1);
     while first > 0
         && earlier > 0
-        && let Some(left) = earlier.checked_sub(entries_between(anchors[first - 1], anchors[first]))
+        && let Some(left) = earlier.checked_sub(cost(&anchors[first - 1..=first]))
     {
         earlier = left;
         first -= 1;
@@ -236,7 +314,25 @@ impl Backups {
         &self,
         recorder: AccessRecorder,
     ) -> Result<(AccessRecorder, Moment), ApiFailure> {
-        self.read_history(move |history| history.record(recorder)).await
+        Box::pin(self.read_history(move |history| history.record(recorder))).await
+    }
+
+    /// Stores the facts for access reports after each backup, until shutdown.
+    pub(super) async fn keep_facts(&self, shutdown: &CancellationToken) {
+        let keep = async {
+            loop {
+                self.inner.created.notified().await;
+                let inner = self.inner.clone();
+                let cancel = shutdown.clone();
+                let store = move || History::of(&inner, inner.cluster.state(), cancel)?.store_facts();
+                if let Err(error) =
+                    task::in_background("history", store).await.unwrap_or_else(|error| Err(error.into()))
+                {
+                    warn!(%error, "failed to prepare access reports, which will be slower");
+                }
+            }
+        };
+        shutdown.run_until_cancelled(keep).await;
     }
 
     /// Runs one question at a time, on a thread that yields to those of visitors. It holds no lock meanwhile, so backups continue.
@@ -259,8 +355,7 @@ impl Backups {
         let inner = self.inner.clone();
         let answer = task::in_background("history", move || {
             let _slot = slot;
-            let place = inner.place.clone();
-            question(&History { place, files: inner.files()?, keyring: inner.keyring()?, latest, cancel })
+            question(&History::of(&inner, latest, cancel)?)
         });
         Ok(answer.await.map_err(|error| BackupError::Ended(error.to_string()))??)
     }

@@ -10,6 +10,7 @@ mod catalog;
 mod checkpoints;
 mod copies;
 mod export;
+mod fact_files;
 mod fetch;
 mod from_bucket;
 mod history;
@@ -146,6 +147,10 @@ struct Inner {
     export: parking_lot::Mutex<Option<Arc<Export>>>,
     /// One question about the past runs at a time, because each holds a whole state.
     replays: Slots,
+    /// The directory of the facts for access reports.
+    facts_dir: std::path::PathBuf,
+    /// Signals a new backup.
+    created: tokio::sync::Notify,
 }
 
 /// Runs disk operations and long calculations on a separate thread.
@@ -182,6 +187,7 @@ impl Backups {
     #[must_use]
     pub fn new(
         config: BackupConfig,
+        state_dir: &std::path::Path,
         node: NodeId,
         cluster: Cluster,
         keyring: Option<Keys>,
@@ -203,6 +209,8 @@ impl Backups {
             checkpoints,
             export: parking_lot::Mutex::default(),
             replays: Slots::new(1),
+            facts_dir: state_dir.join("history").join("access"),
+            created: tokio::sync::Notify::new(),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -228,7 +236,11 @@ impl Backups {
             self.copy(&findings, &shutdown).await;
             return Ok(());
         }
-        tokio::join!(self.keep(&findings, &shutdown), self.copy(&findings, &shutdown));
+        tokio::join!(
+            self.keep(&findings, &shutdown),
+            self.copy(&findings, &shutdown),
+            self.keep_facts(&shutdown)
+        );
         self.copy_at_the_end().await;
         Ok(())
     }
@@ -308,6 +320,7 @@ impl Backups {
         let mut archive = self.inner.archive.lock().await;
         let header = self.add(&mut archive).await?;
         self.prune().await?;
+        self.inner.created.notify_one();
         Ok(header)
     }
 

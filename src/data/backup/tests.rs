@@ -23,7 +23,7 @@ use crate::{
 };
 
 struct Host {
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
     cluster: Cluster,
     keys: Keys,
     backups: Backups,
@@ -40,8 +40,16 @@ async fn host() -> Host {
     let (peers, _task) = bound.start(member.identity, &Handle::current());
     let cluster = Cluster::start(RaftConfig::new(node, &config.state_dir), peers).await.expect("started");
     cluster.bootstrap().await.expect("a group of one");
-    let backups = Backups::new(config.backup, node, cluster.clone(), Some(keys.clone()), false, None);
-    let host = Host { _dir: dir, cluster, keys, backups };
+    let backups = Backups::new(
+        config.backup,
+        &config.state_dir,
+        node,
+        cluster.clone(),
+        Some(keys.clone()),
+        false,
+        None,
+    );
+    let host = Host { dir, cluster, keys, backups };
     host.change(Body::ClusterCreated(created)).await;
     host
 }
@@ -159,8 +167,15 @@ async fn a_restarted_node_creates_a_backup_for_a_new_recovery_key() {
     host.change(Body::RecoveryKeyChanged(RecoveryKey::generate().expect("a key").public())).await;
     host.backups.create().await.expect("made");
     let Inner { config, node, .. } = &*host.backups.inner;
-    let restarted =
-        Backups::new(config.clone(), *node, host.cluster.clone(), Some(host.keys.clone()), false, None);
+    let restarted = Backups::new(
+        config.clone(),
+        host.dir.path(),
+        *node,
+        host.cluster.clone(),
+        Some(host.keys.clone()),
+        false,
+        None,
+    );
     // Another node has replaced the key.
     let key = RecoveryKey::generate().expect("a key");
     host.change(Body::RecoveryKeyChanged(key.public())).await;

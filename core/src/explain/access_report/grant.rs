@@ -54,7 +54,7 @@ impl GrantKind {
 }
 
 /// One way in.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AccessGrant {
     /// Its kind.
     pub kind: GrantKind,
@@ -87,25 +87,25 @@ impl AccessGrant {
 }
 
 /// A grant as one state has it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct HeldGrant {
     pub(super) grant: AccessGrant,
     /// Differs for each secret, and is never shown.
-    pub(super) version: String,
+    pub(super) version: u64,
     /// When it ends without another change.
     pub(super) expires: Option<Timestamp>,
 }
 
 impl From<AccessGrant> for HeldGrant {
     fn from(grant: AccessGrant) -> Self {
-        Self { grant, version: String::new(), expires: None }
+        Self { grant, version: 0, expires: None }
     }
 }
 
 impl HeldGrant {
     /// Returns what stays equal for as long as a period lasts. An object with an ID can be renamed, and a person can
     /// get another address.
-    pub(super) fn identity(&self) -> (AccessGrant, String) {
+    pub(super) fn identity(&self) -> (AccessGrant, u64) {
         let mut grant = self.grant.clone();
         if grant.id.is_some() {
             grant.name = None;
@@ -113,7 +113,7 @@ impl HeldGrant {
         if grant.kind.is_personal() {
             grant.who = None;
         }
-        (grant, self.version.clone())
+        (grant, self.version)
     }
 }
 

@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::grant::{AccessGrant, Authorship, GrantKind, GrantPeriod, HeldGrant};
-use crate::{
-    model::record::Digest,
-    values::{Timestamp, UserId, sort},
-};
+use crate::values::{Timestamp, UserId, sort};
 
 /// The grants that change together, so that a change of one person costs nothing for the others.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,7 +12,6 @@ pub(super) enum Source {
     Admissions,
     User(UserId),
     Key(String),
-    Device(Digest),
 }
 
 #[derive(Debug)]
@@ -29,7 +25,7 @@ struct OpenPeriod {
 pub(super) struct Periods {
     /// Periods that end before this time are dropped.
     start: Timestamp,
-    open: BTreeMap<Source, BTreeMap<(AccessGrant, String), OpenPeriod>>,
+    open: BTreeMap<Source, BTreeMap<(AccessGrant, u64), OpenPeriod>>,
     ended: Vec<GrantPeriod>,
 }
 
@@ -40,10 +36,6 @@ impl Periods {
 
     pub(super) fn ended_count(&self) -> usize {
         self.ended.len()
-    }
-
-    pub(super) fn open_sources(&self) -> impl Iterator<Item = &Source> {
-        self.open.keys()
     }
 
     /// Replaces the grants of a source at a time. `change` is only called if a period begins or ends.

@@ -1,39 +1,48 @@
 //! The grants of a resource in one state. The [summary](AccessSummary) decides which kinds of credentials work.
 
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::grant::{AccessGrant, GrantKind, HeldGrant};
 use crate::{
     access::{
         AccessPolicy,
-        device::{ClientCertificate, ClientDevice},
         summary::{AccessMethod, AccessSummary, Reach, SCOPES_MAX, WebAccess, Work},
     },
     model::{
-        UsersSpec,
-        access::{AccessKey, AccessKeyKind, VpnAccess, device_id},
-        record::{Digest, Resource, User},
+        access::{VpnAccess, device_id},
+        record::{Digest, Resource},
         rules::Action,
     },
     state::ClusterState,
-    values::{ResourceId, Slug, Timestamp},
+    values::{RoleId, UserId},
 };
 
-/// The accounts that a resource admits.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The accounts that a resource admits, in addition to those of administrators.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Audience {
-    pub(super) listed: UsersSpec,
+    pub(super) admits_members: bool,
+    pub(super) users: BTreeSet<UserId>,
+    pub(super) roles: BTreeSet<RoleId>,
     is_only_for_tokens: bool,
 }
 
+impl Audience {
+    pub(super) fn grant(&self, kind: GrantKind) -> AccessGrant {
+        AccessGrant { is_only_for_tokens: self.is_only_for_tokens, ..AccessGrant::new(kind) }
+    }
+}
+
 /// What follows from the settings of a resource. The default admits nobody.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Terms {
     pub(super) audience: Option<Audience>,
-    /// The resource, if its share links and access tokens work.
-    pub(super) keys_of: Option<ResourceId>,
-    /// The resource, if a known device is enough to open it.
-    pub(super) devices_of: Option<ResourceId>,
+    /// Its share links and access tokens work.
+    pub(super) accepts_keys: bool,
+    /// A known device is enough to open it.
+    pub(super) accepts_devices: bool,
     /// The grants that depend on no other object, and the limits.
     pub(super) own: Vec<HeldGrant>,
 }
@@ -59,13 +68,16 @@ impl Terms {
             |method: &AccessMethod| matches!(method, AccessMethod::Account | AccessMethod::Profile);
         let admits_people = web.is_some_and(|web| web.methods.iter().any(is_personal))
             || summary.ports.iter().any(|group| group.people);
-        let listed = access.sign_in.clone().filter(|_| admits_people || summary.tokens.is_some());
+        let listed = access.sign_in.as_ref().filter(|_| admits_people || summary.tokens.is_some());
         Self {
-            audience: listed.map(|listed| Audience { listed, is_only_for_tokens: !admits_people }),
-            keys_of: (web.is_some() && !access.public).then_some(resource.id),
-            devices_of: web
-                .is_some_and(|web| web.methods.contains(&AccessMethod::Device))
-                .then_some(resource.id),
+            audience: listed.map(|listed| Audience {
+                admits_members: listed.members,
+                users: listed.users.clone(),
+                roles: listed.roles.clone(),
+                is_only_for_tokens: !admits_people,
+            }),
+            accepts_keys: web.is_some() && !access.public,
+            accepts_devices: web.is_some_and(|web| web.methods.contains(&AccessMethod::Device)),
             own,
         }
     }
@@ -95,7 +107,11 @@ fn web_grants(
 ) -> Vec<HeldGrant> {
     let mut grants: Vec<HeldGrant> = strangers(policy, web).into_iter().map(HeldGrant::from).collect();
     let settings = state.edge_settings_of(resource.id);
-    let secret = |grant, hash: &String| HeldGrant { grant, version: hash.clone(), expires: None };
+    // The version omits the salt, so it can't be used to guess the secret.
+    let secret = |grant, hash: &String| {
+        let digest = Sha256::digest(hash);
+        HeldGrant { grant, version: u64::from_be_bytes(std::array::from_fn(|at| digest[at])), expires: None }
+    };
     for method in &web.methods {
         match method {
             AccessMethod::Guest => {
@@ -156,71 +172,4 @@ fn limits(policy: &AccessPolicy) -> impl Iterator<Item = AccessGrant> {
     let required = requirements.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
     let rules = policy.denying_rules().map(|rule| format!("rule {rule}"));
     required.chain(rules).map(|text| AccessGrant::new(GrantKind::Limit).named(text))
-}
-
-impl Audience {
-    /// Returns the grant of the cluster's administrators, without their names.
-    pub(super) fn administrators(&self) -> AccessGrant {
-        self.grant(GrantKind::Administrator)
-    }
-
-    fn grant(&self, kind: GrantKind) -> AccessGrant {
-        AccessGrant { is_only_for_tokens: self.is_only_for_tokens, ..AccessGrant::new(kind) }
-    }
-
-    /// Returns each reason for which the resource admits a user.
-    pub(super) fn grants_of(&self, state: &ClusterState, org: &Slug, user: &User) -> Vec<AccessGrant> {
-        let mut grants = Vec::new();
-        if state.is_suspended(user.id) {
-            return grants;
-        }
-        if user.administrator {
-            grants.push(self.administrators());
-        }
-        if state.counts_in(user.id, org) {
-            let roles = user.memberships.get(org);
-            let roles_by_id = roles.into_iter().flatten().filter_map(|id| state.roles().get(id));
-            let admitted =
-                roles_by_id.filter(|role| role.administrators || self.listed.roles.contains(&role.id));
-            grants
-                .extend(admitted.map(|role| self.grant(GrantKind::Role).with_id(role.id).named(&role.name)));
-            if self.listed.members && roles.is_some() {
-                grants.push(self.grant(GrantKind::Member));
-            }
-            if self.listed.users.contains(&user.id) {
-                grants.push(self.grant(GrantKind::Person));
-            }
-        }
-        grants.into_iter().map(|grant| grant.of(&user.email)).collect()
-    }
-}
-
-/// A link whose uses are spent stays a grant, because the browsers that have used it keep their access.
-pub(super) fn key_grant(id: &str, key: &AccessKey) -> HeldGrant {
-    let kind = if key.kind == AccessKeyKind::Link { GrantKind::Link } else { GrantKind::Token };
-    let grant = AccessGrant::new(kind).with_id(id).named(&key.name);
-    HeldGrant { expires: key.until, ..grant.into() }
-}
-
-/// Returns the grant of a device whose certificate the cluster has issued, if the edge accepts it.
-pub(super) fn device_grant(state: &ClusterState, resource: ResourceId, key: &Digest) -> Option<HeldGrant> {
-    let device = state.devices().issued.get(key)?;
-    let certificate =
-        ClientCertificate { key: *key, subject: String::new(), emails: Vec::new(), until: device.until };
-    let ClientDevice::Known { person, until } = state.client_device(resource, &certificate, false) else {
-        return None;
-    };
-    let grant = AccessGrant::new(GrantKind::Device).of(person?).with_id(device_id(key)).named(&device.name);
-    Some(HeldGrant { expires: Some(until), ..grant.into() })
-}
-
-pub(super) fn admitted_networks(state: &ClusterState, resource: &Resource, now: Timestamp) -> Vec<HeldGrant> {
-    let admissions = state.admissions_to(resource, now);
-    admissions
-        .map(|admitted| HeldGrant {
-            grant: AccessGrant::new(GrantKind::Network).of(admitted.network),
-            version: admitted.user.to_string(),
-            expires: Some(admitted.until),
-        })
-        .collect()
 }

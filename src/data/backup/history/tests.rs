@@ -47,6 +47,7 @@ fn describe(period: &GrantPeriod) -> String {
 /// The state and the files of a node.
 struct Lab {
     dir: tempfile::TempDir,
+    facts: tempfile::TempDir,
     keyring: Arc<Keyring>,
     state: ClusterState,
     /// The entries that are not archived yet.
@@ -58,6 +59,7 @@ impl Lab {
     fn new() -> Self {
         let mut lab = Self {
             dir: tempfile::tempdir().expect("a directory"),
+            facts: tempfile::tempdir().expect("a directory"),
             keyring: Arc::new(Keyring::create().expect("a keyring")),
             state: small_cluster(),
             segment: Segment::default(),
@@ -124,6 +126,10 @@ impl Lab {
         History {
             place: self.place(),
             files: files_in(&self.place(), None).expect("listed"),
+            facts: FactFiles::list(
+                self.facts.path().join("access"),
+                self.state.cluster().expect("a cluster").id,
+            ),
             keyring: self.keyring.clone(),
             latest: Arc::new(self.state.clone()),
             cancel: CancellationToken::new(),
@@ -154,7 +160,29 @@ impl Lab {
         );
     }
 
+    /// Returns a report from the log, and checks that stored facts give the same.
     fn report(&mut self, since: u64, until: u64) -> Result<Vec<String>, HistoryError> {
+        let replayed = self.report_once(since, until)?;
+        self.history().store_facts().expect("stored");
+        assert_eq!(self.report_once(since, until).expect("a report"), replayed);
+        self.facts = tempfile::tempdir().expect("a directory");
+        Ok(replayed)
+    }
+
+    fn fact_files(&self) -> Vec<std::path::PathBuf> {
+        let entries = std::fs::read_dir(self.facts.path().join("access")).expect("a directory");
+        entries.map(|entry| entry.expect("an entry").path()).collect()
+    }
+
+    fn delete(&self, is_selected: impl Fn(&Header) -> bool) {
+        for (name, _) in
+            files_in(&self.place(), None).expect("listed").iter().filter(|(_, it)| is_selected(it))
+        {
+            std::fs::remove_file(self.dir.path().join(name)).expect("deleted");
+        }
+    }
+
+    fn report_once(&mut self, since: u64, until: u64) -> Result<Vec<String>, HistoryError> {
         let application = ApplicationIdentity::of(&self.state, &self.state.resources()[&APPLICATION]);
         let recorder = AccessRecorder::new(application, Some(time(since)), time(until), true);
         let (recorder, earliest) = self.history().record(recorder)?;
@@ -287,7 +315,7 @@ fn a_period_with_too_many_entries_is_refused_and_a_shorter_one_is_not() {
     lab.admit("cat", 30);
     let found = lab.report(10, 40);
     assert!(matches!(found, Err(HistoryError::TooManyEntries)), "{found:?}");
-    assert_eq!(lab.report(25, 40).expect("a report"), ["bob 20..30?", "cat 30.."]);
+    assert_eq!(lab.report_once(25, 40).expect("a report"), ["bob 20..30?", "cat 30.."]);
 }
 
 #[test]
@@ -300,7 +328,9 @@ fn a_report_looks_back_a_limited_number_of_entries_for_the_giver() {
         }
         lab.back_up();
         lab.admit("cat", 50);
-        assert_eq!(lab.report(30, 40).expect("a report"), [expected]);
+        assert_eq!(lab.report_once(30, 40).expect("a report"), [expected]);
+        lab.history().store_facts().expect("stored");
+        assert_eq!(lab.report_once(30, 40).expect("a report"), ["bob 20.."]);
     }
 }
 
@@ -311,4 +341,29 @@ fn a_replay_stops_when_the_client_has_left() {
     let history = lab.history();
     history.cancel.cancel();
     assert!(matches!(history.state_at(time(15)), Err(HistoryError::Cancelled)));
+}
+
+#[test]
+fn stored_facts_replace_the_log_until_they_are_damaged_or_too_old() {
+    let mut lab = Lab::new();
+    for (guest, at) in [("bob", 20), ("cat", 30), ("dan", 40)] {
+        lab.admit(guest, at);
+        lab.back_up();
+    }
+    lab.history().store_facts().expect("stored");
+    let expected = ["ada 10..20?", "bob 20..30", "cat 30..40", "dan 40.."];
+    let damaged = lab.fact_files().remove(0);
+    let mut bytes = std::fs::read(&damaged).expect("read");
+    *bytes.last_mut().expect("a byte") ^= 1;
+    std::fs::write(&damaged, bytes).expect("written");
+    assert_eq!(lab.report_once(10, 50).expect("a report"), expected);
+    assert_eq!(lab.fact_files().len(), 2);
+
+    lab.history().store_facts().expect("stored");
+    lab.delete(|header| !header.is_state() || header.time == time(20));
+    assert_eq!(lab.report_once(10, 50).expect("a report"), expected);
+
+    lab.delete(|header| header.time == time(10));
+    lab.history().store_facts().expect("stored");
+    assert_eq!(lab.fact_files().len(), 1);
 }
