@@ -287,7 +287,6 @@ const EARLIER_CODE: &[&str] = &[
 /// The only files outside `core/src/model` and `core/src/state` that can use them, with the reason.
 const ENTRY_POINTS: &[(&str, &str)] = &[
     ("core/src/fuzz.rs", "an old catalog is untrusted input"),
-    ("core/src/edit/manifest/omissions.rs", "it needs the name of the first role"),
     ("raft/src/machine.rs", "it applies a long command on another thread"),
 ];
 

@@ -27,7 +27,7 @@ use crate::{
         is_new_id,
         record::{Digest, KeyScope},
     },
-    state::{legacy::apply::ADMINISTRATORS, tables::Allocator},
+    state::tables::Allocator,
     values::{RoleId, Timestamp, codec, feature},
 };
 
@@ -162,7 +162,8 @@ impl ClusterState {
             }
         }
         for org in new {
-            let role = RoleSpec { administrators: true, ..RoleSpec::new(org, ADMINISTRATORS.to_owned()) };
+            let role =
+                RoleSpec { administrators: true, ..RoleSpec::new(org, RoleSpec::ADMINISTRATORS.to_owned()) };
             resolved.puts.insert(Key::Role(RoleId(self.next_number())), (role.into(), None));
         }
     }

@@ -11,8 +11,8 @@ use super::{
 };
 use crate::{
     access::principal::Principal,
-    model::{Key, Kind, OfKind as _, ResourceSpec, Spec, certificates::Source},
-    state::{ClusterState, legacy::apply::ADMINISTRATORS},
+    model::{Key, Kind, OfKind as _, ResourceSpec, RoleSpec, Spec, certificates::Source},
+    state::ClusterState,
     values::{CollectMap, Slug, counted},
 };
 
@@ -47,7 +47,7 @@ pub fn omissions(
             // They are counted below, also at earlier feature levels.
             Spec::Restriction(_) => false,
             // `apply` creates it with the organisation.
-            Spec::Role(role) if role.administrators && role.name == ADMINISTRATORS => false,
+            Spec::Role(role) if role.administrators && role.name == RoleSpec::ADMINISTRATORS => false,
             // The document has all its settings.
             Spec::Role(_) if has_roles(state) && is_exported(key) => false,
             _ => {

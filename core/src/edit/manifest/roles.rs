@@ -26,7 +26,6 @@ use crate::{
     model::{Key, Kind, OfKind as _, Refusal, RoleSpec, UserSpec},
     state::{
         ClusterState,
-        legacy::apply::ADMINISTRATORS,
         rights::{Right, Rights},
     },
     values::{RoleId, Slug, UserId, listed},
@@ -144,7 +143,7 @@ impl Planner<'_> {
         }
         let administrators = match before {
             Some(old) => old.administrators,
-            None => name == ADMINISTRATORS && self.state.org_spec(org).is_none(),
+            None => name == RoleSpec::ADMINISTRATORS && self.state.org_spec(org).is_none(),
         };
         let derived = json!({ "orgId": org, "name": name, "administrators": administrators });
         self.put_member(Key::Role(id), entry.clone(), derived)

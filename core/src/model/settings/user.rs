@@ -159,6 +159,9 @@ pub struct RoleSpec {
 }
 
 impl RoleSpec {
+    /// Name of the role for administrators that every organisation has.
+    pub(crate) const ADMINISTRATORS: &str = "Admin";
+
     /// Returns a role with the defaults.
     #[must_use]
     pub fn new(org_id: Slug, name: String) -> Self {

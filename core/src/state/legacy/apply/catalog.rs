@@ -4,7 +4,7 @@ use imbl::OrdSet;
 
 use crate::{
     model::{
-        Limits, NODES_MAX, Object, Refusal,
+        Limits, NODES_MAX, Object, Refusal, RoleSpec,
         legacy::{CatalogChange, LimitsSet},
         record::{
             ApiKey, Digest, Domain, HealthCheck, KeyScope, Method, Org, RecordKind, RecordSet, Resource,
@@ -18,8 +18,6 @@ use crate::{
     },
 };
 
-/// Name of the administrator role that every organisation has.
-pub(crate) const ADMINISTRATORS: &str = "Admin";
 /// Host number of the first site address in the tunnel network. Nodes use the addresses before it.
 pub(crate) const SITE_FIRST: u32 = 256;
 const _: () = assert!(SITE_FIRST > NODES_MAX);
@@ -142,7 +140,7 @@ impl ClusterState {
         }
         let org = Org { id: id.clone(), name: self.title("name", name)?, created_at: self.time };
         self.principals.orgs.insert(id.clone(), org);
-        self.create_role(None, id, ADMINISTRATORS, true)?;
+        self.create_role(None, id, RoleSpec::ADMINISTRATORS, true)?;
         Ok(Some(Object::Org(id.clone())))
     }
 

@@ -10,5 +10,5 @@ mod restore;
 mod routing;
 mod traffic;
 
-pub(crate) use catalog::{ADMINISTRATORS, SITE_FIRST, TUNNEL_PORT_FIRST};
+pub(crate) use catalog::{SITE_FIRST, TUNNEL_PORT_FIRST};
 pub use restore::Catalog;
