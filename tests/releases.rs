@@ -283,8 +283,13 @@ async fn rules_of_an_earlier_release_are_restored_after_the_upgrade() {
                 assert!(changed["rules"].as_object().expect("rules").values().all(gives_access), "{changed}");
             }
         }
-        let restored =
-            crate::hosts::pangolinctl(&cluster, 0, &["backup", "restore", "--at", &backup, "--yes"]);
+        // After an upgrade, the leader changes some settings, which can conflict with the restore.
+        let restored = crate::hosts::wait_for("a restore without a conflict", || async {
+            let output =
+                crate::hosts::pangolinctl(&cluster, 0, &["backup", "restore", "--at", &backup, "--yes"]);
+            (!output.stderr.contains("changed at the same time")).then_some(output)
+        })
+        .await;
         assert!(restored.success, "{restored:?}");
         check_objects(&client, &release).await;
     }

@@ -46,6 +46,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("protocols/peer/src/keys/escrow.rs", "pangolin-keyring-escrow 1"),
     ("protocols/peer/src/keys/keyring_text.rs", "checksum "),
     ("protocols/peer/src/keys/keyring_text.rs", "pangolin-keyring "),
+    ("protocols/wire/src/local_clock.rs", " ago"),
     ("src/cluster/membership/check.rs", "could not be tried: "),
     ("src/commands/host.rs", "# Written by pangolinctl."),
     // Doc comments and nouns, from which the names and help texts of settings follow.

@@ -38,8 +38,11 @@ async fn a_manifest_gives_and_withdraws_a_role_and_skips_a_deleted_person() {
              resources:\n  payroll: {{host: {host}, access: {{users: [hr]}}}}\n"
         )
     };
-    let has_access =
-        |email: &str| ctl(2, &["access", "explain", &host, "--as", email]).stdout.contains("has access");
+    let has_access = |email: &str| {
+        ctl(2, &["access", "explain", &host, "--as", email, "--from", "192.0.2.1"])
+            .stdout
+            .contains("has access")
+    };
 
     let created = apply(&with_people(ADA));
     assert!(created.contains("+ role hr") && created.contains(ADA), "{created}");
