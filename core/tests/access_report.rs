@@ -461,7 +461,10 @@ impl Trial {
                 let Some(deadline) = pending.min_by_key(|deadline| deadline.until) else { return };
                 let is_late = deadline.until <= now.time();
                 let at = if is_late { self.next_time() } else { deadline.until };
-                let leader = Author { actor: Actor::Leader(NodeId(1)), name: "the cluster".to_owned() };
+                let leader = Author {
+                    actor: Actor::Leader(NodeId(1)),
+                    name: "the end of a temporary change".to_owned(),
+                };
                 let body = revert(&now, deadline).into_bodies().expect("encoded").pop().expect("one command");
                 self.apply_at(at, if is_late { "late revert" } else { "revert" }, &leader, body);
             }
@@ -679,10 +682,16 @@ impl Trial {
 #[test]
 fn a_new_address_continues_the_period_of_its_person() {
     let mut trial = Trial::new();
-    trial.update(&trial.lab.user("alice"), &json!({ "email": email("alicia") }));
+    let alice = trial.lab.user("alice");
+    trial.update(&alice, &json!({ "email": email("alicia") }));
     let periods = trial.periods(GrantKind::Person);
     let found: Vec<_> = periods.iter().map(|it| (it.grant.who.clone(), it.from, it.until)).collect();
     assert_eq!(found, [(Some(email("alicia")), trial.first.time(), None)]);
+    assert_eq!(periods[0].former_addresses, [email("alice")]);
+
+    trial.update(&alice, &json!({ "suspended": true }));
+    trial.update(&alice, &json!({ "email": email("ali") }));
+    assert_eq!(trial.periods(GrantKind::Person)[0].grant.who, Some(email("ali")));
 }
 
 #[test]

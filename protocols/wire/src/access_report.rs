@@ -35,7 +35,9 @@ response! {
         /// The address of a person or a guest, the name of a Basic user, or networks. Null: anyone who has what is necessary. For
         /// organisations, one period without an address stands for all administrators of the cluster.
         who: Option<String>,
-        /// The ID of a role, a link or a token.
+        /// The other addresses that this account has had.
+        former_addresses: Vec<String>,
+        /// The ID of a role, a device, an authority, a link or a token.
         id: Option<String>,
         /// Their name, the text of a rule or a limit, or a port.
         name: Option<String>,
@@ -73,11 +75,12 @@ impl From<Authorship> for AccessChangeAuthor {
 }
 
 impl From<GrantPeriod> for AccessPeriod {
-    fn from(GrantPeriod { grant, from, until, given, ended }: GrantPeriod) -> Self {
+    fn from(GrantPeriod { grant, former_addresses, from, until, given, ended, .. }: GrantPeriod) -> Self {
         let has_start = given.as_ref().is_some_and(|given| given.revision.is_some());
         Self {
             grant: grant.kind,
             who: grant.who,
+            former_addresses,
             id: grant.id,
             name: grant.name,
             only_tokens: grant.is_only_for_tokens,

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::values::{Revision, Timestamp};
+use crate::values::{Revision, Timestamp, UserId};
 
 /// What lets somebody in, or limits that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -133,6 +133,10 @@ pub struct Authorship {
 pub struct GrantPeriod {
     /// The grant.
     pub grant: AccessGrant,
+    /// The other addresses that its holder has had, if it is an account.
+    pub former_addresses: Vec<String>,
+    /// That account.
+    pub(super) user: Option<UserId>,
     /// Its start, which can be before that of the report.
     pub from: Timestamp,
     /// The first time without it. None: it outlasts the report.
@@ -141,4 +145,10 @@ pub struct GrantPeriod {
     pub given: Option<Authorship>,
     /// None: it outlasts the report, it has expired, or the log has a gap.
     pub ended: Option<Authorship>,
+}
+
+impl GrantPeriod {
+    pub(super) fn since(grant: AccessGrant, from: Timestamp) -> Self {
+        Self { grant, former_addresses: Vec::new(), user: None, from, until: None, given: None, ended: None }
+    }
 }

@@ -215,6 +215,15 @@ impl Holders {
         held
     }
 
+    /// Returns the address of a person whom the application's organisation knows. It must not learn the next one of a former member.
+    pub(super) fn address(&self, id: UserId) -> Option<&str> {
+        let person = self.people.get(&id)?;
+        let is_listed = self.audience().is_some_and(|audience| audience.users.contains(&id));
+        let is_known =
+            self.names_administrators || is_listed || person.memberships.contains_key(&self.application.org);
+        is_known.then_some(person.email.as_str())
+    }
+
     /// Returns the creator of a link or a token, which the state knows also if it is older than the log.
     pub(super) fn creator(&self, source: &Source) -> Option<String> {
         let Source::Key(id) = source else { return None };

@@ -25,7 +25,7 @@ pub use self::{
 use self::{
     facts::{Step, Trigger},
     holders::Holders,
-    periods::Periods,
+    periods::{Periods, Source},
 };
 use crate::{
     model::{Command, record::Resource},
@@ -183,6 +183,11 @@ impl AccessRecorder {
         }
         let holders = &self.holders;
         for source in changed {
+            if let Source::User(user) = source
+                && let Some(address) = holders.address(user)
+            {
+                self.periods.note_address(user, address);
+            }
             let authorship = || match &trigger {
                 Trigger::Change { author, revision, message } => Some(Authorship {
                     author: holders.author(author),

@@ -27,11 +27,21 @@ pub(super) struct Periods {
     start: Timestamp,
     open: BTreeMap<Source, BTreeMap<(AccessGrant, u64), OpenPeriod>>,
     ended: Vec<GrantPeriod>,
+    /// The addresses of each account, the latest last.
+    addresses: BTreeMap<UserId, Vec<String>>,
 }
 
 impl Periods {
     pub(super) fn since(start: Timestamp) -> Self {
-        Self { start, open: BTreeMap::new(), ended: Vec::new() }
+        Self { start, open: BTreeMap::new(), ended: Vec::new(), addresses: BTreeMap::new() }
+    }
+
+    pub(super) fn note_address(&mut self, user: UserId, address: &str) {
+        let known = self.addresses.entry(user).or_default();
+        if known.last().is_none_or(|last| last != address) {
+            known.retain(|former| former != address);
+            known.push(address.to_owned());
+        }
     }
 
     pub(super) fn ended_count(&self) -> usize {
@@ -49,6 +59,7 @@ impl Periods {
         let is_valid = |expires: Option<Timestamp>| expires.is_none_or(|expires| expires > at);
         let mut former = self.open.remove(&source).unwrap_or_default();
         let mut current = BTreeMap::new();
+        let user = if let Source::User(user) = source { Some(user) } else { None };
         for held in grants.into_iter().filter(|held| is_valid(held.expires)) {
             let identity = held.identity();
             if current.contains_key(&identity) {
@@ -57,9 +68,7 @@ impl Periods {
             let continues = former.get(&identity).is_some_and(|open| is_valid(open.expires));
             let period = match continues.then(|| former.remove(&identity)).flatten() {
                 Some(open) => GrantPeriod { grant: held.grant, ..open.period },
-                None => {
-                    GrantPeriod { grant: held.grant, from: at, until: None, given: change(), ended: None }
-                }
+                None => GrantPeriod { user, given: change(), ..GrantPeriod::since(held.grant, at) },
             };
             current.insert(identity, OpenPeriod { period, expires: held.expires });
         }
@@ -88,7 +97,7 @@ impl Periods {
             self.set(source, Vec::new(), from, &|| None);
         }
         let grant = AccessGrant::new(GrantKind::Unknown);
-        self.add(GrantPeriod { grant, from, until: Some(until.max(from)), given: None, ended: None });
+        self.add(GrantPeriod { until: Some(until.max(from)), ..GrantPeriod::since(grant, from) });
     }
 
     /// Moves what a wrong clock has dated later than this time back to it.
@@ -112,6 +121,13 @@ impl Periods {
         for period in periods.iter_mut().filter(|period| period.until > Some(end)) {
             period.until = None;
             period.ended = None;
+        }
+        for period in &mut periods {
+            let addresses = period.user.and_then(|user| self.addresses.get(&user));
+            if let Some((latest, former)) = addresses.and_then(|all| all.split_last()) {
+                period.grant.who = Some(latest.clone());
+                period.former_addresses = former.to_vec();
+            }
         }
         sort::by(&mut periods, |a, b| {
             (&a.grant.who, a.from, &a.grant).cmp(&(&b.grant.who, b.from, &b.grant))

@@ -11,13 +11,15 @@ use super::{
 use crate::{
     edit::revert::deadline::{closed_at, overdue},
     model::{
-        Actor, Command, Key, Spec, UserSpec,
+        Actor, Body, Command, Key, Spec, UserSpec,
         access::{AccessKey, AccessKeyKind, Grant, device_id},
         record::Resource,
     },
     state::{ClusterState, changes::differences},
     values::{ResourceId, Timestamp},
 };
+
+const DEADLINE: &str = "the end of a temporary change";
 
 /// Returns a state as nodes serve it at a time, before they have applied the next command.
 #[must_use]
@@ -60,10 +62,10 @@ impl FactReader {
         let trigger = match command {
             None => Trigger::Start,
             Some(_) if facts.is_empty() => Trigger::Time,
-            Some(Command { cause, .. }) => Trigger::Change {
-                author: author(&cause.actor, &self.applied),
+            Some(command) => Trigger::Change {
+                author: author(command, &self.applied),
                 revision: state.revision(),
-                message: cause.message.clone(),
+                message: command.cause.message.clone(),
             },
         };
         self.facts.push(Step { at, trigger, facts });
@@ -83,7 +85,7 @@ impl FactReader {
         passing.dedup_by_key(|(until, _)| *until);
         for (at, revision) in passing {
             let facts = self.compare(closed_at(&self.applied, at), at);
-            let author = Author::Other("the end of a temporary change".to_owned());
+            let author = Author::Other(DEADLINE.to_owned());
             self.facts.push(Step { at, trigger: Trigger::Change { author, revision, message: None }, facts });
         }
     }
@@ -193,7 +195,8 @@ fn admissions(before: &ClusterState, after: &ClusterState, at: Timestamp) -> Vec
         .collect()
 }
 
-fn author(actor: &Actor, before: &ClusterState) -> Author {
+fn author(command: &Command, before: &ClusterState) -> Author {
+    let actor = &command.cause.actor;
     match actor {
         Actor::User(user) => Author::Person(*user),
         Actor::ApiKey(id) => {
@@ -207,6 +210,7 @@ fn author(actor: &Actor, before: &ClusterState) -> Author {
                 .map_or_else(|| actor.to_string(), |site| format!("site {}", site.nice_id)),
         ),
         Actor::Operator(_) => Author::Other(actor.to_string()),
+        Actor::Leader(_) if matches!(command.body, Body::Deadline(_)) => Author::Other(DEADLINE.to_owned()),
         Actor::Leader(_) | Actor::Node(_) => Author::Other("the cluster".to_owned()),
     }
 }

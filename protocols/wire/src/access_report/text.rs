@@ -74,6 +74,9 @@ impl AccessPeriod {
             GrantKind::Pin => "PIN".to_owned(),
             GrantKind::Password => "shared password".to_owned(),
             GrantKind::Basic => "Basic credentials".to_owned(),
+            GrantKind::Link | GrantKind::Token if ["share link", "access token"].contains(&name) => {
+                format!("{name} {id}")
+            }
             GrantKind::Link => format!("share link {name} ({id})"),
             GrantKind::Token => format!("access token {name} ({id})"),
             GrantKind::Network => "admitted network".to_owned(),
@@ -86,7 +89,9 @@ impl AccessPeriod {
     fn names(&self, email: &str) -> Option<bool> {
         let who = self.who.as_ref()?.to_lowercase();
         match self.grant {
-            kind if kind.is_personal() => Some(who == email),
+            kind if kind.is_personal() => {
+                Some(who == email || self.former_addresses.iter().any(|former| former == email))
+            }
             GrantKind::Guest => Some(includes_guest(std::iter::once(&who), email)),
             _ => None,
         }
@@ -129,7 +134,10 @@ impl AccessReport {
             let from = time(period.from);
             let until = period.until.map(time).unwrap_or_default();
             AccessRow {
-                who: period.holder().to_owned(),
+                who: match &period.former_addresses[..] {
+                    [] => period.holder().to_owned(),
+                    former => format!("{} (formerly {})", period.holder(), former.join(", ")),
+                },
                 grant: period.grant_text(),
                 from: if period.began_earlier { format!("before {from}") } else { from },
                 until: if ends_in_gap { format!("at least {until}") } else { until },
@@ -225,6 +233,7 @@ mod tests {
         AccessPeriod {
             grant,
             who: who.map(str::to_owned),
+            former_addresses: Vec::new(),
             id: None,
             name: Some("hr".to_owned()),
             only_tokens: false,
