@@ -271,7 +271,7 @@ fn the_encoding_of_requests_and_visits_is_fixed() {
     let entry =
         LoggedRequest { path: "/".into(), target: Some(Default::default()), credentials, ..request(0) };
     let expected = "0107070707070707070707070707070707fd00505c18a30100000001000000c0000201000000012f00030000000000000100\
-                    00000100000100000000000000000000000000000001000200c000020100c0000201fd00505c18a3010000fd00505c18a301000001";
+                    0000010000010000000000000000000000000000000001000200c000020100c0000201fd00505c18a3010000fd00505c18a301000001";
     assert_eq!(hex::encode(codec::encode(&(&entry, Visit::of(&entry))).expect("encoded")), expected);
 }
 
