@@ -41,7 +41,7 @@ pub(crate) struct Events {
     limit: u16,
     /// Show all events within a time such as 7d, since a date or time such as 2026-11-21, or after a log position: INDEX or
     /// LINEAGE.INDEX; 0 shows all events that are stored
-    #[arg(long, value_parser = since, value_name = "TIME|INDEX")]
+    #[arg(long, value_parser = since, value_name = "TIME")]
     since: Option<Since>,
     /// Continue to print new events until you press Ctrl-C; reconnects after an interruption without missing any
     #[arg(long, short)]

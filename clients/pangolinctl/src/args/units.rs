@@ -10,6 +10,9 @@ use pangolin_wire::{Input, Setting};
 const USUALLY_SECONDS: [&str; 6] =
     ["--timeout", "--wait", "--drain-time", "--node-timeout", "--interval", "blueprints --grace"];
 
+/// The options for which a number is a log position, after their command.
+const ALSO_POSITIONS: [&str; 1] = ["events --since"];
+
 fn has_value_name(option: &Arg, name: &str) -> bool {
     option.get_value_names().is_some_and(|names| names.iter().any(|known| known.as_str() == name))
 }
@@ -27,6 +30,9 @@ fn is_usually_seconds(command: &Command, option: &Arg, long: &str) -> bool {
 
 fn of_option(command: &Command, option: &Arg, matches: &ArgMatches) -> Option<String> {
     let long = option.get_long().filter(|_| has_value_name(option, "TIME"))?;
+    if ALSO_POSITIONS.contains(&format!("{} --{long}", command.get_name()).as_str()) {
+        return None;
+    }
     let text = matches.try_get_raw(option.get_id().as_str()).ok()??.next()?.to_str()?;
     let number = number_without_unit(text).filter(|_| !is_usually_seconds(command, option, long))?;
     Some(format!("--{long} {number} has no unit: write {number}s, {number}m, {number}h or {number}d"))
