@@ -35,7 +35,7 @@ fn problems_after(lab: &Lab, time: Duration) -> Vec<ClusterProblem> {
 #[test]
 fn the_warning_about_a_key_depends_on_its_lifetime() {
     let soon = Some("the API key \"ci\" expires soon");
-    let expired = Some("the API key \"ci\" has expired");
+    let expired = Some("the expired API key \"ci\" is due for replacement");
     for (lifetime, age, expected) in [
         (60 * MINUTE, 44 * MINUTE, None),
         (60 * MINUTE, 46 * MINUTE, soon),

@@ -64,7 +64,11 @@ fn problem_of(
     let (summary, cause) = if now < end {
         (format!("the API key {name:?} expires soon"), format!("programs can use it only until {end}"))
     } else {
-        (format!("the API key {name:?} has expired"), format!("programs could use it only until {end}"))
+        // The start of the problem follows the summary, and it is earlier than the expiry.
+        (
+            format!("the expired API key {name:?} is due for replacement"),
+            format!("programs could use it only until {end}"),
+        )
     };
     let remedy = "Replace it with a new key of the same name, or delete it.".to_owned();
     let scope = spec.org_id.as_ref().map_or_else(|| "--cluster".to_owned(), |org| format!("--org {org}"));
