@@ -113,7 +113,11 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
     };
     let mut page = fetch(session, &first(&filter), json).await?;
     // Events have the host name of an application, but other commands also accept its short name.
-    if let Some(name) = args.object.as_deref().filter(|name| page.events.is_empty() && !name.contains('.'))
+    // A role with the same name must not hide the application.
+    let has_only_access =
+        page.events.iter().flat_map(|event| &event.changes).all(|change| change.kind == "access");
+    if let Some(name) = args.object.as_deref().filter(|name| !name.contains('.'))
+        && (page.events.is_empty() || (has_only_access && !name.contains('/')))
         && let Ok(id) = names::resource(session, name).await
     {
         filter.object = Some(id.to_string());

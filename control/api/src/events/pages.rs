@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use pangolin_core::{
-    Decision, Revision, edit::revert::is_undoable, explain::why::Actors, model::decision::Change,
+    Decision, Revision,
+    edit::revert::is_undoable,
+    explain::why::Actors,
+    model::decision::{Change, ChangeKind, GrantKind, PersonAccess},
 };
 use pangolin_storage::postgres::{EventFilter, EventSelection};
 use pangolin_wire::{Event, EventPage, EventSubject, endpoints::EventsQuery};
@@ -92,21 +95,39 @@ impl EventRequest {
             && filter.before.is_none_or(|before| decision.revision < before)
     }
 
-    /// Returns a decision with the changes that pass the filter, apart from the author. This matches the search in Postgres.
+    /// Returns a decision with the changes that pass the filter, apart from the author. This matches the search in Postgres,
+    /// except that Postgres does not find a change of access by its people and roles.
     fn matching(&self, decision: Arc<Decision>) -> Option<Arc<Decision>> {
         let filter = &self.filter;
         let passes = self.is_in_period(&decision);
         if !passes || !self.is_by_object() {
             return passes.then_some(decision);
         }
-        let is_wanted = |change: &&Change| {
-            let (kind, id) = EventSubject::kind_and_id(&change.subject.object);
-            let names = [id.as_deref().unwrap_or(kind), &change.subject.name];
-            filter.kind.as_ref().is_none_or(|wanted| wanted == kind)
-                && filter.object.as_ref().is_none_or(|wanted| names.contains(&wanted.as_str()))
-        };
-        let changes: Vec<Change> = decision.changes.iter().filter(is_wanted).cloned().collect();
+        let changes: Vec<Change> =
+            decision.changes.iter().filter_map(|change| self.matching_part(change)).collect();
         (!changes.is_empty()).then(|| Arc::new(Decision { changes, more: 0, ..Decision::clone(&decision) }))
+    }
+
+    /// Returns a change of the wanted object, or the part of a change of access that concerns the wanted person or role.
+    fn matching_part(&self, change: &Change) -> Option<Change> {
+        let (kind, id) = EventSubject::kind_and_id(&change.subject.object);
+        if self.filter.kind.as_ref().is_some_and(|wanted| wanted != kind) {
+            return None;
+        }
+        let names = [id.as_deref().unwrap_or(kind), &change.subject.name];
+        let Some(wanted) = self.filter.object.as_deref().filter(|wanted| !names.contains(wanted)) else {
+            return Some(change.clone());
+        };
+        let ChangeKind::Access(people) = &change.what else { return None };
+        let without_org =
+            change.subject.org.as_ref().and_then(|org| wanted.strip_prefix(org.as_str())?.strip_prefix('/'));
+        let role = without_org.unwrap_or(wanted);
+        let is_wanted = |person: &&PersonAccess| {
+            person.email == wanted || matches!(&person.grant, GrantKind::Role(name) if name == role)
+        };
+        let people: Vec<PersonAccess> = people.iter().filter(is_wanted).cloned().collect();
+        (!people.is_empty())
+            .then(|| Change { subject: change.subject.clone(), what: ChangeKind::Access(people) })
     }
 }
 

@@ -349,6 +349,14 @@ async fn the_events_of_an_application_include_its_people() {
     assert!(people(server.ok("GET /events", Value::Null).await).is_empty());
     let of_org = server.key(json!({ "scope": { "org": "lab" } })).await;
     assert_eq!(people(of_org.ok(&server, line, Value::Null).await), [sam]);
+    for object in ["sam@example.com", "lab/hr", "hr"] {
+        let line = format!("GET /events?object={object}");
+        assert_eq!(people(of_org.ok(&server, &line, Value::Null).await), [sam], "{object}");
+    }
+    for object in ["root@example.com", "other/hr"] {
+        let line = format!("GET /events?object={object}");
+        assert!(people(of_org.ok(&server, &line, Value::Null).await).is_empty(), "{object}");
+    }
 }
 
 #[tokio::test]
