@@ -129,7 +129,9 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
     {
         describe(range).iter().for_each(|text| print::remark(text));
     }
-    if let Some(object) = args.object.as_ref().filter(|_| page.events.is_empty() && !page.more && !json) {
+    if let Some(object) = args.object.as_ref().filter(|_| page.events.is_empty() && !page.more && !json)
+        && !page.might_lack_changes
+    {
         print::remark(&format!(
             "No event matches. Check that {object:?} is an ID, or a name as events show it: a host name in lower case, an \
              email address, or ORG/SITE."

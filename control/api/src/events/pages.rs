@@ -6,7 +6,10 @@ use pangolin_core::{
     Decision, Revision,
     edit::revert::is_undoable,
     explain::why::Actors,
-    model::decision::{Change, ChangeKind, GrantKind, PersonAccess},
+    model::{
+        Object,
+        decision::{Change, ChangeKind, GrantKind, PersonAccess},
+    },
 };
 use pangolin_storage::postgres::{EventFilter, EventSelection};
 use pangolin_wire::{Event, EventPage, EventSubject, endpoints::EventsQuery};
@@ -131,6 +134,10 @@ impl EventRequest {
     }
 }
 
+fn creates_application(change: &Change) -> bool {
+    matches!((&change.what, &change.subject.object), (ChangeKind::Made, Object::Resource(_)))
+}
+
 fn size(decision: &Decision) -> usize {
     decision.listed_changes().map(Change::size).sum()
 }
@@ -208,6 +215,13 @@ impl History<'_> {
                 let seen = Arc::new(decision).seen_by(self.principal);
                 found.extend(seen.map(|decision| (decision.revision, (decision, author))));
             }
+        }
+        // Decisions before the creation of an application can't lack changes of it.
+        if let Some((created, (oldest, _))) = found.first_key_value()
+            && filter.object.is_some()
+            && oldest.changes.iter().any(creates_application)
+        {
+            lacking.retain(|revision| revision >= created);
         }
         let sizes = found.values().map(|(decision, _)| size(decision));
         let limit = if is_forward { fitting(sizes, limit) } else { fitting(sizes.rev(), limit) };

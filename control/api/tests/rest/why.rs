@@ -397,4 +397,6 @@ async fn a_history_that_might_lack_changes_says_so_only_to_those_affected() {
     }
     let later = format!("{line}&since={}", server.cluster.state().revision());
     assert!(!is_warned(server.ok(&later, Value::Null).await));
+    create_objects(&server, "late").await;
+    assert!(!is_warned(server.ok("GET /events?object=app.late.example.org", Value::Null).await));
 }
