@@ -291,6 +291,7 @@ async fn the_pipeline_of_the_manual_applies_what_was_reviewed_and_finds_manual_c
             "payroll.acme.example.com has the access token",
             "payroll.acme.example.com has the share link",
             "people: - sam@example.com",
+            "--org-invitations true",
             "open.acme.example.com is a second, public name",
         ],
     );

@@ -371,7 +371,9 @@ impl Request<'_> {
         let tag = tag.finish(&manifest::tag(state, &self.org, &self.name), &planned.plan.batch)?;
         self.check_review(&tag)?;
         let edit: Edit<'_> = &|other, objects| planner.batch_for(other, objects);
-        let response = self.finish(state, planned, tag.digest(), Some(edit)).await?;
+        let about_roles = stand_in::warning_about_roles(self.call, &planned.plan.batch);
+        let response =
+            self.finish(state, planned, tag.digest(), Some(edit)).await?.with_more_warnings(about_roles);
         let warning = listed(&uncompared)
             .map(|paths| format!("secrets were not compared, so these might differ: {paths}"));
         Ok(response

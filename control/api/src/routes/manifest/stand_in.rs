@@ -37,6 +37,17 @@ pub(super) fn call(reader: &Call, state: &ClusterState, org: &Slug) -> Result<Ca
     Ok(Call { principal, state: Arc::new(state), ..reader.clone() })
 }
 
+/// Returns a warning if the stand-in of `reader` can apply a batch, but a real key of the organisation can't.
+pub(super) fn warning_about_roles(reader: &Call, batch: &Batch) -> Option<String> {
+    if reader.principal.can_read_cluster() || reader.state.orgs_can_invite() {
+        return None;
+    }
+    let changes_people = batch.operations.iter().any(|operation| matches!(operation.key, Key::User(_)));
+    let warning = "a key of the organisation can't apply the changes of people in roles: an administrator of the cluster can \
+                   apply them, or allow it with `pangolinctl settings cluster --org-invitations true`";
+    changes_people.then(|| warning.to_owned())
+}
+
 /// Returns whether a call is that of a stand-in.
 pub(crate) fn is_caller_of(call: &Call) -> bool {
     matches!(&call.principal.actor, Actor::ApiKey(id) if id == KEY_ID)
