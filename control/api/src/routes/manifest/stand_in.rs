@@ -9,7 +9,7 @@ use std::sync::Arc;
 use pangolin_core::{
     Actor, ClusterState, Slug,
     access::principal::Principal,
-    model::{ApiKeySpec, Batch, ClusterSpec, Key, record::Digest},
+    model::{Action, ApiKeySpec, Batch, ClusterSpec, Key, record::Digest},
     state::tenancy::exempt_one_object,
 };
 
@@ -42,7 +42,10 @@ pub(super) fn warning_about_roles(reader: &Call, batch: &Batch) -> Option<String
     if reader.principal.can_read_cluster() || reader.state.orgs_can_invite() {
         return None;
     }
-    let changes_people = batch.operations.iter().any(|operation| matches!(operation.key, Key::User(_)));
+    let changes_people = batch
+        .operations
+        .iter()
+        .any(|operation| matches!((&operation.key, &operation.action), (Key::User(_), Action::Put { .. })));
     let warning = "a key of the organisation can't apply the changes of people in roles: an administrator of the cluster can \
                    apply them, or allow it with `pangolinctl settings cluster --org-invitations true`";
     changes_people.then(|| warning.to_owned())
