@@ -74,9 +74,8 @@ impl AccessPeriod {
             GrantKind::Pin => "PIN".to_owned(),
             GrantKind::Password => "shared password".to_owned(),
             GrantKind::Basic => "Basic credentials".to_owned(),
-            GrantKind::Link | GrantKind::Token if ["share link", "access token"].contains(&name) => {
-                format!("{name} {id}")
-            }
+            GrantKind::Link if name == "share link" => format!("{name} {id}"),
+            GrantKind::Token if name == "access token" => format!("{name} {id}"),
             GrantKind::Link => format!("share link {name} ({id})"),
             GrantKind::Token => format!("access token {name} ({id})"),
             GrantKind::Network => "admitted network".to_owned(),
