@@ -474,7 +474,7 @@ fn keys_of_organisations_stay_within_them() {
             Some("can import hashes"),
         ),
         (json!({ "domains": { "other.example": {} } }), Some("an administrator of the cluster can add it")),
-        (json!({ "domains": { "demo.test": foreign } }), Some("another organisation")),
+        (json!({ "domains": { "demo.test": foreign } }), Some("only administrators of the cluster")),
         (json!({ "resources": { "open": { "targets": [target("home", 80)] } } }), Some("no site")),
     ] {
         match (plan_as(&state, &merged(&exported(&state), &change), &key, ALL).err(), expected) {
