@@ -101,7 +101,6 @@ impl EventRequest {
     /// Returns a decision with the changes that pass the filter, apart from the author. This matches the search in Postgres,
     /// except that Postgres does not find a change of access by its people and roles.
     fn matching(&self, decision: Arc<Decision>) -> Option<Arc<Decision>> {
-        let filter = &self.filter;
         let passes = self.is_in_period(&decision);
         if !passes || !self.is_by_object() {
             return passes.then_some(decision);
