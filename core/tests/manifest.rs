@@ -486,7 +486,8 @@ fn keys_of_organisations_stay_within_them() {
     let named = merged(&exported(&state), &users("joe@example.com"));
     apply(&mut state, &named, NONE);
     let open = find(&state, Kind::Resource, "open");
-    edit(&mut state, &open, &json!({ "access": { "signIn": { "users": [stranger.id()] } } }));
+    let joe = state.user_with_email("joe@example.com").expect("created").id;
+    edit(&mut state, &open, &json!({ "access": { "signIn": { "users": [joe] } } }));
     assert_eq!(plan_as(&state, &named, &key, NONE).expect("a plan").changes, []);
 }
 

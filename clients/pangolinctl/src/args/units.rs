@@ -11,7 +11,7 @@ const USUALLY_SECONDS: [&str; 6] =
     ["--timeout", "--wait", "--drain-time", "--node-timeout", "--interval", "blueprints --grace"];
 
 /// The options for which a number is a log position, after their command.
-const ALSO_POSITIONS: [&str; 1] = ["events --since"];
+const ALSO_POSITIONS: [(&str, &str); 1] = [("events", "since")];
 
 fn has_value_name(option: &Arg, name: &str) -> bool {
     option.get_value_names().is_some_and(|names| names.iter().any(|known| known.as_str() == name))
@@ -30,7 +30,7 @@ fn is_usually_seconds(command: &Command, option: &Arg, long: &str) -> bool {
 
 fn of_option(command: &Command, option: &Arg, matches: &ArgMatches) -> Option<String> {
     let long = option.get_long().filter(|_| has_value_name(option, "TIME"))?;
-    if ALSO_POSITIONS.contains(&format!("{} --{long}", command.get_name()).as_str()) {
+    if ALSO_POSITIONS.contains(&(command.get_name(), long)) {
         return None;
     }
     let text = matches.try_get_raw(option.get_id().as_str()).ok()??.next()?.to_str()?;
