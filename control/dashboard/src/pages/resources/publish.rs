@@ -169,9 +169,10 @@ async fn publish(submission: Arc<Submission>, is_setup: bool) -> Result<Done, Fa
     }
     let sent = submission.send_to(PutPublication(site.org_id), (), &request).await;
     // The form has no field for the domain that its host name implies.
-    let published = sent.map_err(|failure| match failure.reason.as_deref() {
-        Some("exists") => Failure { field: Some("fullDomain".to_owned()), ..failure },
-        _ => failure,
+    let published = sent.map_err(|failure| {
+        let is_about_name = failure.reason.as_deref() == Some("exists")
+            || matches!(failure.field.as_deref(), Some("baseDomain" | "newDomain"));
+        if is_about_name { Failure { field: Some("fullDomain".to_owned()), ..failure } } else { failure }
     })?;
     let resource = published.resource;
     if let Some(target) = &published.target
