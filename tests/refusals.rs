@@ -46,6 +46,7 @@ const REASONS: &[(&str, &[&str])] = &[
         &[
             "layers/tunnel/src/wireguard/kernel.rs",
             "src/cluster/admin/socket.rs",
+            "src/data/backup/mod.rs",
             "src/serving/served.rs",
             "src/watching",
         ],

@@ -1,4 +1,4 @@
-//! Measures an access report over 100,000 changes of a company: `cargo run --release -p pangolin-core --example access_report`.
+//! Measures an access report over 100,000 changes of a company: `cargo bench -p pangolin-core`.
 //!
 //! It times the replay of the log that a node runs after each hourly backup, and then the report from the stored facts. It omits
 //! reading the files.
