@@ -1,5 +1,7 @@
 //! After random changes, `access explain --at` and the access report repeat what a real node has answered at each revision.
 
+mod command;
+
 use std::time::Duration;
 
 use http::Method;

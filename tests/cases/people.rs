@@ -1,7 +1,5 @@
 //! The credentials of a person: adding them, seeing them, and losing them.
 
-mod access_report;
-
 use pangolin_wire::{CreatedAccountLink, ResourceAccess};
 use serde_json::json;
 
