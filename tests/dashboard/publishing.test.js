@@ -126,7 +126,7 @@ test('an error keeps the PIN in the browser, and a wrong address is questioned w
   await fill(form, values);
   await send();
   assert.match(await page.innerText('[role=alert]'), /Nothing was saved yet/);
-  assert.equal((await send()).status, 409);
+  assert.equal((await send()).status, 403);
   assert.equal(await pin.inputValue(), '731905');
   assert.doesNotMatch(await page.content(), /731905|was emptied/);
   assert.equal(await page.evaluate(() => sessionStorage.length), 0);
